@@ -83,7 +83,7 @@ export class Dashboard {
     if (failure !== undefined && config.dashboard.listen !== undefined)
       deps.log.warn(
         { reason: failure.message },
-        'cannot listen on the address in dashboard.listen; everything else works',
+        'cannot listen on the address in dashboard.listen; only the dashboard is affected',
       )
     return dashboard
   }
@@ -99,7 +99,7 @@ export class Dashboard {
     } catch (failure) {
       this.#log.warn(
         { reason: messageOf(failure) },
-        'cannot serve the dashboard at dashboard.host; everything else works',
+        'cannot serve the dashboard at dashboard.host; only the dashboard is affected',
       )
     }
   }
@@ -163,7 +163,7 @@ export class Dashboard {
     const origin = balancing && (await this.#origin(balancing))
     if (balancing && dashboard.host !== undefined && origin === undefined)
       problems.push(
-        `HAProxy does not serve ${dashboard.host}. A custom template needs two more lines: see docs/guides/dashboard.md.`,
+        `HAProxy does not serve ${dashboard.host}. If you use a custom template, add the two dashboard placeholders shown in docs/guides/dashboard.md.`,
       )
     const address = isProgramRole(role) ? (api.listen ?? own) : (own ?? api.listen)
     if (address !== undefined || origin !== undefined) return { address, origin, problems }

@@ -112,7 +112,7 @@ test.each([
   ['{ command: x, data: true, scale: 2 }', /scale: a service with "data" can only have one replica/],
   ['{ command: x, data: [.] }', /data: must list files or directories inside the code/],
   ['{ build: {}, data: [uploads] }', /a container keeps its data in "volumes"/],
-  ['{ static: dist, command: x, domains: "*" }', /static: starts its own web server/],
+  ['{ static: dist, command: x, domains: "*" }', /static: makes Muster start a web server/],
   ['{ command: x, data: [a], public_data: [a] }', /public_data: needs "static" or "php"/],
   ['{ static: ., data: [a], executable_data: [a] }', /executable_data: needs "php"/],
   [
@@ -164,7 +164,7 @@ test('an application cannot have the name with which the pools of labels begin',
 test('a file for staging needs its own name, and its hosts replace those of production', () => {
   const production = { path: 'muster.yaml', text: 'name: shop\nhosts: { a: }\nservices: {}' }
   const read = (text: string) => readApplication([production, { path: 'staging.yaml', text }], {})
-  expect(() => read('hosts: [b]')).toThrow('needs a different name')
+  expect(() => read('hosts: [b]')).toThrow('must set its own "name"')
   expect(read('name: test\nhosts: { b: }').hosts).toEqual([{ destination: 'b' }])
 })
 

@@ -174,7 +174,9 @@ async function toldBy(routes: object, run: (socket: string) => Promise<void>) {
 test('an incomplete list of drains says that it is incomplete', async () => {
   const drains = { 'GET /v1/drains': async () => ({ drains: [], more: true, silent: [] }) }
   const list = await toldBy(drains, socket => runDrain({ socket, wait: true }, undefined))
-  expect(list.stderr).toContain('drains shown; to check a specific server: muster drain --list SERVER')
+  expect(list.stderr).toContain(
+    'drains are shown; to check a specific server: muster drain --list SERVER',
+  )
   const json = await toldBy(drains, socket =>
     runDrain({ socket, wait: true, output: 'json' }, undefined),
   )

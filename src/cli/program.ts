@@ -215,8 +215,7 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     },
     {
       usage: 'demo',
-      description:
-        'run a small cluster on this machine, which scales with its traffic and survives a killed host',
+      description: 'run a small local cluster that scales with traffic and survives the loss of a host',
       load: () => import('./demo/command.ts'),
     },
   ],

@@ -187,7 +187,9 @@ function checkSharedAddresses(
   if (!/^[\w.:@/=+-]+$/.test(run_dir))
     problem('needs a run_dir that contains only letters, digits and the characters "_.:@/=+-"')
   if (Object.hasOwn(services, 'keepalived'))
-    problem('makes Muster run keepalived itself; rename or remove services.keepalived')
+    problem(
+      'conflicts with services.keepalived, because Muster runs keepalived itself for a virtual IP; rename or remove that service',
+    )
   for (const ip of balancer.address) {
     if (ip === bind.ip || ip === advertise?.ip)
       problem(

@@ -29,7 +29,7 @@ export function contestedNames(own: Claimant, other: Claimant): { path: string; 
     const { name } = takes(claim, rival) ? rival : claim
     const advice =
       claim.name === rival.name && name !== '*'
-        ? 'Remove it from one of them'
+        ? 'Remove the duplicate from one of the applications'
         : 'Give the route a "host" that no other application uses'
     const message = `two applications claim ${name === '*' ? 'all other domains' : name}: ${own.name} in ${claim.setting}, and ${other.name} in ${rival.setting}. ${advice}`
     return { path: claim.setting, message }

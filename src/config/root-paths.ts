@@ -21,7 +21,7 @@ const MADE_BY_AGENT = ['state_dir', 'run_dir', 'balancer.config']
 
 const NOT_AS_ROOT = 'Remove `as_root` from this step, or make root the owner of that path'
 const MOVE =
-  'Make root its owner, and keep it in a directory that only root can write to, such as /etc/muster'
+  'Make root the owner of that path, and keep it in a directory that only root can write to, such as /etc/muster'
 const SET_USER = 'Set `user` for this service too. If the service must run as root, set `user: root`'
 
 /**

@@ -64,7 +64,8 @@ const CONTENV = { S6_KEEP_ENV: '1' }
 
 /** @param name what S6 calls the service, such as `web` or `web/log` */
 function settingsOf(name: string, path: string, files: Files, warn: Warn): Settings {
-  if (files['run']?.isExecutable === false) warn('run is not executable; fix this with: chmod +x run')
+  if (files['run']?.isExecutable === false)
+    warn('the run script is not executable; fix this with: chmod +x run')
   const timeout = numberIn(files, 'timeout-kill', warn)
   const signal = signalIn(files, warn)
   return {

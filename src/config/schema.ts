@@ -111,7 +111,7 @@ export const FileSchema = z.strictObject({
     'How Muster reaches Docker, which it needs for services with an `image` and for `discover`.',
   ),
   providers: section(providers).describe(
-    "How Muster connects to service registries and orchestrators. You only need this section if the tool's usual environment variables aren't enough (see [Service discovery](../guides/service-discovery.md)).",
+    "How Muster connects to service registries and orchestrators. You only need this section if their standard environment variables aren't enough (see [Service discovery](../guides/service-discovery.md)).",
   ),
   balancer: balancer
     .optional()
@@ -204,7 +204,7 @@ export const FileSchema = z.strictObject({
         'The minimum level of the messages to log: `trace`, `debug`, `info`, `warn` or `error`.',
       ),
     format: z
-      .enum(['text', 'json'], 'must be text or json')
+      .enum(['text', 'json'], 'must be "text" or "json"')
       .default('text')
       .describe("The format of the agent's log."),
     syslog: flag
@@ -238,12 +238,12 @@ export const FileSchema = z.strictObject({
     .min(1, 'must not be empty')
     .optional()
     .describe(
-      'A shell command that runs when an alert fires or is resolved, for example to send an email. It runs on the load balancers, and on the other hosts only if no load balancer is left (see [Notifications](../guides/notifications.md)).',
+      'A shell command that runs when an alert fires or is resolved, for example to send an email. It runs on the load balancers. Other hosts run it only if no load balancer is left (see [Notifications](../guides/notifications.md)).',
     ),
   stop_timeout: duration
     .optional()
     .describe(
-      "The maximum time that the agent may take to shut down. Open requests get up to half of this time to finish, and services then get a third of it to exit. Choose a value below the service manager's kill timeout, or below the container's `stop_grace_period`. Default: no limit.",
+      "The maximum time that the agent may take to shut down. The agent waits up to half of this time for open requests to finish, and then up to a third of it for services to exit. Choose a value below the service manager's kill timeout, or below the container's `stop_grace_period`. Default: no limit.",
     ),
   state_dir: path
     .prefault('/var/lib/muster')

@@ -92,7 +92,7 @@ test('wrong service directories give warnings, and the others run', () => {
     expect.stringMatching(/^folder: EISDIR/),
     expect.stringMatching(/^haproxy: is not used: .*reserved/),
     expect.stringMatching(/^loop: ELOOP/),
-    'no-mode: run is not executable; fix this with: chmod +x run',
+    'no-mode: the run script is not executable; fix this with: chmod +x run',
     'no-run: the run script is missing, so nothing is started',
     'numbers: timeout-kill has no effect, because it is not a number',
     expect.stringMatching(/^php\+fpm: is not used: .*letters, digits/),

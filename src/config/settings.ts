@@ -54,7 +54,7 @@ const ROWS: readonly Row[] = [
     'join',
     'start_join',
     'ADDR',
-    'member to join, retried until it answers; repeatable',
+    'member to join, retrying until it responds; repeatable',
   ],
   ['cluster.retry_join', 'list', 'retry-join', 'retry_join', 'ADDR', 'same as -join; repeatable'],
   [

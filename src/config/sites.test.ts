@@ -155,10 +155,10 @@ test.each([
   ],
   [
     '{ frontends: { a: { bind: ":80", pool: w } }, pools: { w: { mode: tcp, sticky: cookie } } }',
-    'only supports source',
+    'must be "source"',
   ],
   ['{ pools: { w: { scale: { min: 1, max: 2, command: x } } } }', 'needs "concurrency"'],
-  ['{ pools: { w: { mode: tcp, hold: { time: 3s } } } }', 'cannot queue requests'],
+  ['{ pools: { w: { mode: tcp, hold: { time: 3s } } } }', 'cannot be queued'],
   ['{ pools: { w: { balance: roundrobbin } } }', 'must be leastconn, roundrobin, '],
   ['{ pools: { w: { mode: tcp, balance: "hdr(x)" } } }', 'needs HTTP requests'],
   [

@@ -54,7 +54,7 @@ const NOTES = {
   'other-port': ({ process, gossipPort }: { process: string; gossipPort: number }) =>
     say`${process} is using the default gossip port (Docker Swarm does this, for example), so Muster uses port ${gossipPort} on this host`,
   'several-ips': ({ bind, others }: { bind: string; others: readonly string[] }) =>
-    say`other hosts will reach this host at ${bind}, although it can also use ${others}. To choose another address, edit the cluster section of /etc/muster/muster.yaml`,
+    say`other hosts will reach this host at ${bind}, but this host is also reachable at ${others}. To choose another address, edit the cluster section of /etc/muster/muster.yaml`,
   'public-ip': ({
     bind,
     gossipPort,

@@ -172,7 +172,7 @@ export class RequestLog {
     const index = server === undefined ? 0 : this.#killing.indexOf(server)
     assert(
       this.#killing.length > 0 && index >= 0,
-      'the end of a kill was reported, but no kill had begun',
+      '"kill-ends" was sent without a matching "kill-begins"',
     )
     this.#killing.splice(index, 1)
   }

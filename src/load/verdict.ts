@@ -28,7 +28,7 @@ export function findObjections(stats: LoadStats): string[] {
     objections.push(`${doubled} ${doubled === 1 ? 'request' : 'requests'} ran more than once`)
   if (unknown > atKills)
     objections.push(
-      `${unknown} requests have an unknown outcome, but only ${atKills} were in flight during kills and freezes`,
+      `${unknown} requests have an unknown outcome, but only ${atKills} were in flight when a server was killed or frozen`,
     )
   return objections
 }

@@ -201,7 +201,7 @@ test('a server that has ended with status 0 is no crash, and the page starts it 
   shop.setFault('web-2', 'exit')
   await untilSummary(page, /web is not running on web-2/)
   const words =
-    /ended .* ago: «exit status 0» \(says web-2\); .* To start it: muster restart web --on web-2/s
+    /ended .* ago: «exit status 0» \(says web-2\); .* To start the service: muster restart web --on web-2/s
   const onPage = /ago: exit status 0; .* muster restart web --on web-2.*\(says web-2\)/s
   await page.locator('.card .lead', { hasText: onPage }).waitFor()
   expect(await shop.tier.ask(shop.lb, 'status')).toMatch(

@@ -168,7 +168,7 @@ describe('in one cluster', () => {
     await untilShows(await withPort(3001), /no port 3001, only 9090 \("metrics"\) and 80 \("http"\)/)
     await untilShows(
       await follow(scope, 'ports'),
-      /has the ports .*; choose one with from.kubernetes.port/,
+      /has several ports: .*; choose one with from.kubernetes.port/,
     )
     await cluster.ask('PATCH', `${SERVICES}/ports`, {
       spec: { ports: [{ name: 'new', port: 80, targetPort: 3003 }] },

@@ -107,7 +107,7 @@ test('the servers of a node that Nomad has lost stay in traffic while they answe
   await client.run({ count: 2 })
   await untilCount(balancer, 2)
   await client.kill()
-  await untilAlert(balancer, /keeps 2 former servers/)
+  await untilAlert(balancer, /keeps 2 previously listed servers/)
   expect(await askMany(tier.site)).toEqual(['v1'])
 })
 

@@ -61,7 +61,7 @@ describe('with an open port', () => {
     await untilListed(await follow('hidden', {}, 'other'), [
       /has no address on other \(its networks: "site"\)/,
     ])
-    const wrongPort = /publishes 3000 and 9090 of its container, but not the pool's port 80/
+    const wrongPort = /does not publish the pool's port 80, only 3000 and 9090/
     await untilListed(await follow('ports', { port: 80 }), [wrongPort, wrongPort])
   })
 

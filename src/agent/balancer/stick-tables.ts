@@ -129,7 +129,10 @@ export class StickTables {
         if (await this.#link(partner, await streams.open(name, signal))) pauses = 0
       } catch (failure) {
         if (!isLogged && this.#isOverdue(partner))
-          log.warn({ balancer: name, reason: messageOf(failure) }, 'stick tables are not shared')
+          log.warn(
+            { balancer: name, reason: messageOf(failure) },
+            'cannot share stick tables with a peer',
+          )
       }
       isLogged = this.#isOverdue(partner)
       await sleep(clock, backoffMs(RETRY_BACKOFF, pauses++), signal).catch(() => undefined)

@@ -19,7 +19,7 @@ export async function discardLearnedFiles({ config, log }: HostContext): Promise
     await new StateFile(join(config.state_dir, name), z.unknown()).delete()
   log.warn(
     {},
-    'the cluster key changed, so the agent is discarding its saved drains, manual replica counts, deploy numbers and gossip clocks',
+    'the cluster key changed, so the agent is discarding its saved cluster state, including drains and manually set replica counts',
   )
 }
 

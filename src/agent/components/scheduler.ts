@@ -61,7 +61,7 @@ export function announceAllowedServers(node: NewNode, balancing: Balancing | und
         if (!hasWarned)
           log.warn(
             { reason: messageOf(failure) },
-            'cannot send allow_servers to the other hosts; members that this setting excludes get no requests, but their replicas are still counted',
+            'cannot send allow_servers to the other hosts; excluded members receive no requests, but their replicas still count toward the total',
           )
         hasWarned = true
       })

@@ -127,7 +127,7 @@ test('the event log shows whether an agent was stopped, handed over, was killed 
     ['started', undefined],
     ['handed over', undefined],
     ['started', undefined],
-    ['stopped', 'its start failed'],
+    ['stopped', 'startup failed o'],
     ['started', undefined],
     ['started', 'the previous age'],
   ])

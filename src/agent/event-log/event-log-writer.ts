@@ -111,7 +111,7 @@ export class EventLogWriter {
     const reason = 'the previous agent was killed, or the host went down'
     this.#recordAgent({ event: 'started', ...(isEndMissing ? { reason } : {}) })
     // `recordAtEnd` replaces this when the start is complete.
-    this.#endRecord = { event: 'stopped', reason: 'its start failed or was aborted' }
+    this.#endRecord = { event: 'stopped', reason: 'startup failed or was aborted' }
     for (const member of serf.members())
       if (member.name === this.#node) this.#recordMember('join', member)
       else this.#members.set(member.name, stateOf(member))

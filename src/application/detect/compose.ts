@@ -140,7 +140,7 @@ export async function addCompose(
     }
   for (const [name, volume] of Object.entries(model.volumes ?? {}))
     if (volume?.external || volume?.driver_opts)
-      await draft.warn(`The volume ${name} will be a new, empty one on the host.`)
+      await draft.warn(`The volume ${name} will start empty on the host.`)
   const shared = Object.values(services).flatMap(({ volumes = [] }) =>
     volumes.flatMap(({ type, source = '' }) =>
       type === 'bind' && !draft.laptop.isTracked(source) ? source : [],
@@ -171,7 +171,7 @@ async function chooseServices(
   const likely = names.filter(name => !isNeedless(services[name]))
   const answer = await draft.ask(
     {
-      text: 'Which services should run? Proxies are deselected because Muster does their job, and so are development tools, which should not be public.',
+      text: 'Which services should run? Proxies are deselected because Muster replaces them. Development tools are deselected because they should not be public.',
       choices: Object.fromEntries(
         names.map(name => [name, `${name} (${services[name]?.image ?? 'built'})`]),
       ),
@@ -386,7 +386,7 @@ async function volumeOf(mount: Mount, { name, keys, project, draft }: Reading): 
   }
   const answer = await draft.ask(
     {
-      text: `${name} mounts ${source} from your machine, but it will run on a server. What should be at ${target} there?`,
+      text: `${name} mounts ${source} from your machine, but the service will run on a server. What should ${target} contain on the server?`,
       choices,
       default: likely,
     },
@@ -464,7 +464,7 @@ async function connect(readings: readonly Reading[], draft: Draft): Promise<void
       Object.assign(service, { domains }, !service['healthcheck'] && { ready: { tcp: true } })
     if (domains && Object.keys(keys.labels ?? {}).some(key => /auth|(allow|white)list/i.test(key)))
       await draft.warn(
-        `${name} is protected by a proxy's label that Muster does not read, so it would be open to everyone. Set basic_auth or ip_allow_list for the service.`,
+        `${name} would be open to everyone, because Muster does not read the proxy label that protects it. Set basic_auth or ip_allow_list for the service.`,
       )
     const others = (keys.ports ?? [])
       .filter(({ target }) => `${name}:${target}` !== entrance && target !== 443 && !backendOf(keys))

@@ -66,7 +66,7 @@ async function addSettings(
     .map(path => path.slice(0, -3).replaceAll('/', '.'))
   const settings = await draft.ask(
     {
-      text: "Muster can't tell which Python module contains Django's production settings. Which is it?",
+      text: "Which Python module contains Django's production settings? Muster can't tell from the repository.",
       default: others[0] ?? named ?? '',
       check: text =>
         /^[\w.]+$/.test(text) ? undefined : 'Enter a module name such as mysite.settings',

@@ -350,7 +350,7 @@ const FRAMEWORKS: readonly Framework[] = [
           command:
             folder === undefined &&
             config.includes('outDir') &&
-            "Muster can't read outDir in Vite's configuration.",
+            "Muster can't determine outDir from Vite's configuration.",
         },
       }
     },
@@ -587,7 +587,7 @@ function pythonPlan(
     unknown: {
       command:
         (objects.length > 1 &&
-          `Several files create an application: ${objects.map(({ file }) => file).join(', ')}.`) ||
+          `Several files define an application object: ${objects.map(({ file }) => file).join(', ')}.`) ||
         (/^\s+(?!print)[\w.]+\(.*\n/m.test(main) &&
           'A production server skips the code below "if __name__ == \'__main__\'". If that code creates the database tables, call it before the server starts.'),
     },

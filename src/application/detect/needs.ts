@@ -258,13 +258,13 @@ export async function migrationOf(
 ): Promise<string | undefined> {
   const hasServer = database === 'postgres' || database === 'mysql'
   const scripts = project.find(/^(?!.*migrat)[^:]*\.sql$/).map(path => posix.join(project.path, path))
-  const text = `Does ${service} need a command to create or update its database tables? Press Enter if the application does that itself${hasServer && scripts.length > 0 ? ', or if a SQL file creates the tables' : ''}. The command runs before every deploy, so it must keep existing data.`
+  const text = `Does ${service} need a command to create or update its database tables? Press Enter if the application does that itself${hasServer && scripts.length > 0 ? ', or if a SQL file creates the tables' : ''}. The command runs before every deploy, so it must not delete existing data.`
   const isLikely =
     hasServer || (database !== 'none' && project.find(/(^|\/)(migrations?|drizzle)$|\.sql$/).length > 0)
   const command = await draft.ask({ text, default: known ?? '' }, known === undefined && isLikely)
   if (command !== '' || !hasServer || scripts.length === 0) return command || undefined
   const script = await draft.ask({
-    text: 'The new database starts empty. Should it load one of these SQL files, once, to create its tables?',
+    text: 'The new database starts empty. Should it be initialized from one of these SQL files?',
     choices: { none: 'No', ...Object.fromEntries(scripts.map(path => [path, path])) },
     default: 'none',
   })

@@ -163,7 +163,7 @@ async function askRoles(parts: readonly Part[], draft: Draft): Promise<Map<Part,
   const roles = proposeRoles(parts)
   const lines = [...roles].map(([part, role]) => `\n  ${labelOf(part)} ${ROLES[role]}`)
   const question = {
-    text: `This repository has several parts, and Muster proposes:${lines.join('')}\nIs that right?`,
+    text: `This repository has several parts. Muster suggests these roles:${lines.join('')}\nIs that right?`,
     choices: { yes: 'Yes', no: 'No, let me choose for each part' },
     default: 'yes',
   }
@@ -447,7 +447,7 @@ function askPort(
       check: text =>
         /^(\d{2,5}|[A-Za-z_]\w*)$/.test(text.trim())
           ? undefined
-          : 'Enter a value such as 3000, PORT or none',
+          : 'Enter a port such as 3000, an environment variable such as PORT, or "none"',
     },
     known === undefined,
   )

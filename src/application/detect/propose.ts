@@ -88,7 +88,7 @@ async function addSubdomains(project: Project, draft: Draft): Promise<void> {
         domains.push(own.replace(hostname, '*.$&'))
   if (!origin.startsWith('https')) return
   const hook = await draft.ask({
-    text: `A certificate for *.${hostname} needs a TXT record in DNS. Which script in this repository sets that record? It is called like the "exec" provider of lego.`,
+    text: `A certificate for *.${hostname} needs a TXT record in DNS. Which script in this repository sets that record? Muster calls the script the same way as the "exec" provider in lego does.`,
     default: 'dns-hook.sh',
     check: path => (project.text(path) === '' ? 'There is no such file' : undefined),
   })

@@ -129,7 +129,7 @@ export const APPLICATION_KEYS = {
   hosts: destinations
     .optional()
     .describe(
-      'The hosts that run this service. Default: all hosts, or only the first host if the service has data.',
+      'The hosts that run this service. Default: all hosts, or only the first host if the service stores data.',
     ),
   build: z
     .union([line.min(1), dockerBuild], 'must be a command, or { dockerfile: Dockerfile }')
@@ -153,11 +153,11 @@ export const APPLICATION_KEYS = {
   data: z
     .union(
       [z.literal(true), listOf('must be a path', ownPath)],
-      'must be true, or the files and directories that contain data',
+      'must be true, or a list of the files and directories that contain data',
     )
     .optional()
     .describe(
-      "Declares that the service has [data](../guides/data.md), so it runs as a single replica, stays on its host, and stops before its next instance starts. Any paths that you list are linked into `DATA_DIR`, so that they survive deploys. `~/` stands for the service's home directory.",
+      "Declares that the service stores [data](../guides/data.md). Such a service runs as a single replica and stays on its host, and its old instance stops before a new one starts. Any paths that you list are linked into `DATA_DIR`, so that they survive deploys. `~/` stands for the service's home directory.",
     ),
   public_data: listOf('must be a path', ownPath)
     .optional()
@@ -284,7 +284,7 @@ export function readApplication(
   if (heads.length > 1 && [undefined, heads[0]?.['name']].includes(heads.at(-1)?.['name']))
     report(
       ['name'],
-      `${files.at(-1)?.path} needs a different name, because otherwise it would replace this application`,
+      `${files.at(-1)?.path} must set its own "name", or deploying it would replace the application in the base file`,
     )
   // Merged maps of hosts would bring staging to the hosts of production.
   const ownHead = substitute(Object.assign({}, ...heads), [], variables, report) as object

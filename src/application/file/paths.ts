@@ -22,7 +22,7 @@ export function checkPaths(
     else if (isSecret && isWithin(path, '.'))
       report(
         setting,
-        'must not be the whole code directory, because the application must not be able to read this secret; use a separate file or directory',
+        'cannot be the whole code directory, because this secret must be hidden from the application; use a separate file or directory',
       )
     else if (!isSecret && secret !== undefined)
       report(

@@ -234,7 +234,7 @@ function checkService(
   )
     report(
       server,
-      'starts its own web server. Remove "command", "image" or the Dockerfile, and use only one of "static" and "php"',
+      'makes Muster start a web server for this service. Remove "command", "image" or the Dockerfile, and use only one of "static" and "php"',
     )
   if (server !== undefined && poolOf(service) === undefined) report(server, 'needs "domains"')
   if (data !== undefined && scale !== undefined)
@@ -280,7 +280,7 @@ function checkService(
   if (settings.schedule !== undefined && service.domains !== undefined)
     report('domains', 'a service with a "schedule" cannot receive requests')
   if ((isDatabase(service) || data !== undefined) && hosts.length !== 1)
-    report('hosts', 'a service that stores data runs on one host; list only that host in "hosts"')
+    report('hosts', 'a service that stores data runs on one host; list exactly one host in "hosts"')
 }
 
 function checkBackup(

@@ -202,7 +202,7 @@ export const CERTIFICATE_ALERTS: AlertTypes<CertificateAlert> = {
     description: ({ stateDir, place }) =>
       say`the certificates are stored in ${stateDir}, ${NOT_KEPT[say`${place}`]}. Lost certificates have to be ordered again, and Let's Encrypt issues only five per week for the same domain`,
     next: ({ place }) =>
-      place === 'memory' ? 'Move state_dir to a disk' : 'Mount a named volume there',
+      place === 'memory' ? 'Move state_dir to a disk' : 'Mount a named volume at state_dir',
   },
   'certificates-unshared': {
     ...CANNOT_ASK,

@@ -101,7 +101,7 @@ export class Maintenance {
     const pools = [...new Set([...known, ...stored])].sort()
     if (pools.length === 0)
       throw new NotFoundError(
-        'no load balancer has a pool or application with that name; muster status lists them',
+        'no load balancer has a pool or application with that name; to see the valid names, run muster status',
       )
     if (name === undefined && pools.length > 1)
       throw new RefusedError(

@@ -227,7 +227,7 @@ export class OperatorDrains {
     const record = this.#drains.find(target)
     if (record !== undefined) return record
     throw new PeerUnreachableError(
-      `${balancer} stored the drain of ${target.server}, but did not confirm it; run the command again`,
+      `${balancer} accepted the request to drain ${target.server}, but did not confirm the drain; run the command again`,
     )
   }
 

@@ -213,7 +213,7 @@ test.each<[Pool, string]>([
   [{ domains: '*', basic_auth: { a: 'b' } }, 'needs HTTPS'],
   [{ domains: '*', redirect_from: 'a.test' }, 'the domain to redirect to'],
   [{ domains: 'a.test', redirect_from: 'http://a.test' }, 'is also in'],
-  [{ mode: 'tcp', ip_allow_list: '10.0.0.1' }, 'cannot be used in mode tcp'],
+  [{ mode: 'tcp', ip_allow_list: '10.0.0.1' }, 'cannot be used in TCP mode'],
   [{ ip_allow_list: [] }, 'must have 1 to'],
 ])('the pool %j is refused', (web, message) => {
   expect(() => settingsOf({ pools: { web } })).toThrow(message)

@@ -95,7 +95,7 @@ export const BALANCER_ALERTS: AlertTypes<BalancerAlert> = {
   'stick-tables-unshared': {
     ...CANNOT_ASK,
     description: ({ silent }) =>
-      say`this load balancer does not share its stick tables with ${silent}, so clients with sticky sessions may be sent to a different server there`,
+      say`this load balancer does not share its stick tables with ${silent}, so clients with sticky sessions may be sent to a different server if they switch load balancers`,
     next: `${CANNOT_ASK.next}, and the same sticky pools`,
   },
   'template-server-down': {
@@ -117,7 +117,7 @@ export const SETTINGS: Sentences<MissingSetting, 'setting'> = {
   'retry-on conn-failure empty-response': ({ setting }) =>
     say`${setting} is missing: if a server crashes, the requests it was handling fail. When you add it, also add "http-request disable-l7-retry unless METH_GET", so that no POST runs twice`,
   check: ({ setting, servers }) =>
-    say`${setting} is missing for ${servers}: a dead server keeps getting requests until its member is marked as failed and this agent can no longer connect to the server`,
+    say`${setting} is missing for ${servers}: a dead server keeps getting requests until the cluster marks its host as failed and this agent can no longer connect to the server`,
   'option idle-close-on-response': ({ setting }) =>
     say`${setting} is missing: every reload closes idle keep-alive connections, and requests that clients send on them at that moment fail`,
   'chroot {{settings.chroot}}': socketOutOfReach,
@@ -139,7 +139,7 @@ export function unusedSettingsText(paths: readonly string[]): string {
 export const DRIFTS: Sentences<DriftReport, 'outcome'> = {
   restored: 'restored',
   kept: 'kept until someone runs muster apply, because balancer.drift is set to adopt',
-  left: 'left alone for now, because someone keeps changing it; muster apply restores it',
+  left: 'not restored for now, because someone keeps changing it; to restore it, run muster apply',
 }
 
 const PROBLEMS: Readonly<Record<string, BalancerProblem['code']>> = {

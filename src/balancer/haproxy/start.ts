@@ -37,7 +37,7 @@ const START_POLL_MS = 10
 /** Extra time for HAProxy to stop, because it may still queue and retry its last requests. */
 const STOP_SPARE_MS = 10_000
 const OTHER_FILE =
-  'the running HAProxy uses a different file from the one in balancer.config, and will keep using it until HAProxy is stopped'
+  'HAProxy was started with a different file from the one in balancer.config, and will not switch files until you stop HAProxy'
 const BROKEN_TEMPLATE =
   'the template is broken; HAProxy is running with the last good configuration. ' +
   'Correct the template, then send SIGHUP'

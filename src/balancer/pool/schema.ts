@@ -176,7 +176,7 @@ export const from = settings({
         swarmName.transform(service => ({ service, network: undefined })),
         settings({
           service: swarmName.describe(
-            'The name of the Swarm service. In a stack, the name has the form `STACK_NAME`.',
+            'The name of the Swarm service. If the service is part of a stack, prefix it with the stack name, as in `site_web`.',
           ),
           network: swarmName
             .optional()

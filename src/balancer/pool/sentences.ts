@@ -29,7 +29,7 @@ export const SERVER_REASONS: Sentences<Reason> = {
   'failed-silent':
     'its member failed, and the server is not responding to this load balancer; HAProxy has no health check for it',
   'failed-unproven': 'its member failed before the first successful probe',
-  'failed-draining': 'its member failed while the server was drained',
+  'failed-draining': 'its member failed while the server was being drained',
   'failed-down': ({ member }) =>
     say`its member failed and the server failed its health checks, so it stays out of rotation until its agent is back. If only the agent is down, run: ${shell`muster drain --undo ${member}`}`,
   'container-gone': 'its container exited, and something else is now using its address',
@@ -43,11 +43,12 @@ export const SERVER_REASONS: Sentences<Reason> = {
     say`no member announces it; it will be drained unless a member announces it within ${age(forMs)}`,
   'unclaimed-unjoined': 'found in HAProxy; this node has not joined the cluster yet',
   'unclaimed-unknown':
-    "no member announces it, but fewer than half of HAProxy's servers have been announced so far, so it stays while its health checks pass",
+    "no member announces it, but it stays in rotation while its health checks pass, because members have announced fewer than half of HAProxy's servers so far",
   'unclaimed-last': 'no member announces it, but it is the last server in its pool',
   'unclaimed-leaves': ({ requests, lateMs }) =>
     say`no member announced it${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,
-  'unclaimed-unread': ({ list }) => say`found in HAProxy; it stays until ${list} is usable`,
+  'unclaimed-unread': ({ list }) =>
+    say`found in HAProxy; it is kept until Muster can read a valid list from ${list}`,
   listed: ({ list }) => say`listed in ${list}`,
   backup:
     'it has a lower priority in the server list; it gets requests only when no other server is available',
@@ -56,7 +57,7 @@ export const SERVER_REASONS: Sentences<Reason> = {
   'list-lost': ({ list }) =>
     say`it disappeared from ${list}, perhaps by mistake; it stays in rotation as long as it answers`,
   'list-unknown-down': ({ list }) =>
-    say`it was down, so another program may now be using its address. It stays out of rotation until ${list} can be read again, unless the pool has too few other servers`,
+    say`it stays out of rotation until ${list} can be read again, because it went down and another program may now be using its address. It is used only if the pool has too few other servers`,
   'list-lost-down': ({ list }) => say`it disappeared from ${list} and stopped answering`,
   'unlisted-waits':
     "none of its pool's providers lists it, but it stays for now, because no other server is in rotation yet",

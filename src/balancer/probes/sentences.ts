@@ -32,7 +32,7 @@ export const SITE_ALERTS: AlertTypes<SiteAlert> = {
     next: ({ outcome, isOurs, other }) => {
       if (other !== undefined)
         return [say`${other} is answering. To send users there`, shell`muster move-address ${other}`]
-      if (isOurs) return "See the other alerts and the application's log"
+      if (isOurs) return "Check the other alerts and the application's log"
       if (outcome === 'bad')
         return "A server accepted the connection, so check the application's log first, and then the DNS records"
       return outcome === 'elsewhere'

@@ -69,7 +69,7 @@ export const REGISTRY_ALERTS: AlertTypes<RegistryAlert> = {
     ...SERVER_LIST,
     summary: ({ pool }) => say`Pool ${pool} has too few servers in its list`,
     description: ({ pool, list, listed, kept, why }) =>
-      say`${list} has ${listed === 0 ? 'no servers' : say`only ${count(listed, 'server')}`} for pool ${pool}${ifKnown` (${why})`}${kept === 0 ? '' : say`. The list may have lost its data, so the pool keeps ${count(kept, 'former server')} as long as health checks pass${listed === 0 ? '' : ', for up to a minute'}`}`,
+      say`${list} has ${listed === 0 ? 'no servers' : say`only ${count(listed, 'server')}`} for pool ${pool}${ifKnown` (${why})`}${kept === 0 ? '' : say`. In case the list is incomplete, the pool keeps ${count(kept, 'previously listed server')} until health checks fail${listed === 0 ? '' : ' or a minute has passed'}`}`,
     next: ({ kept }) =>
       kept === 0
         ? 'Check the list'

@@ -23,7 +23,7 @@ import type { AdmissionRefusal } from './sentences.ts'
  */
 const SETTINGS_OF_LABELS = ['sticky', 'check', 'server_tls']
 const NOT_OF_LABELS = 'its agent sent names or settings that labels are not allowed to set'
-const TOO_MANY = `labels can define at most ${ROUTES_MAX} routes, and the last free routes are reserved for hosts that have few routes`
+const TOO_MANY = `labels can define at most ${ROUTES_MAX} routes, and the remaining capacity is reserved for hosts that have only a few routes`
 /**
  * Above this total, the balancer saves the remaining room for members with few routes. A member then
  * gets more routes only if its own number stays at or below the number of free routes.

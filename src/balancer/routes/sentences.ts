@@ -104,7 +104,7 @@ export const CONTAINER_SENTENCES: Sentences<ContainerReason> = {
   'container-port-silent': ({ port, problem }) =>
     say`port ${port} is not responding: ${problem}. The labels must name the port on which the application listens, and the application must listen on 0.0.0.0`,
   'container-port-outer': ({ port, innerPort }) =>
-    say`${port} is the published port, but labels must give the port inside the container. Use ${innerPort}`,
+    say`${port} is the published port, but labels must specify the port inside the container. Use ${innerPort}`,
   'container-unpublished': ({ port, ip }) =>
     say`port ${port} is ${ip === undefined ? 'not published' : say`published on ${ip} only`}, so load balancers on other hosts cannot reach it. Publish it with ${shell`-p ${port}`}`,
   'container-refused': ({ problems }) => say`${problems}`,
@@ -193,7 +193,7 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
       say`${server} gets no requests, because pool ${pool} does not allow its address`,
     next: ({ pool, ip }) =>
       applicationOf(say`${pool}`)
-        ? say`Deploy ${applicationOf(say`${pool}`)} again, with this server's host in its muster.yaml. If you configured the pool yourself, add ${quoteLine(ip)} to the pool's allow_servers`
+        ? say`Add this server's host to the muster.yaml of ${applicationOf(say`${pool}`)}, then deploy again. If you configured the pool yourself, add ${quoteLine(ip)} to the pool's allow_servers`
         : say`If this server belongs in the pool, add ${quoteLine(ip)} to balancer.pools.${pool}.allow_servers in the agent's configuration on the load balancer`,
   },
   'member-unconfirmed': {
@@ -201,13 +201,13 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
     description: ({ member }) =>
       say`${member} gets no requests yet, because it has not answered a ping from this load balancer`,
     next: ({ address }) =>
-      say`Allow TCP connections from the load balancers to ${address}. If no agent is running there, someone replayed that member's gossip packets`,
+      say`Allow TCP connections from the load balancers to ${address}. If no agent is running at that address, someone has replayed old gossip packets from that member`,
   },
   'routes-without-key': {
     ...NO_KEY,
     severity: 'info',
     description:
-      'a load balancer can only discover domains from the labels of containers on its own host, because agents need a cluster key to query each other',
+      'without a cluster key, agents cannot query each other, so this load balancer can discover domains only from the labels of containers on its own host',
   },
   'containers-untold': {
     ...CANNOT_ASK,

@@ -181,7 +181,7 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
     description: ({ node, names, isUnreachable }) =>
       say`requests for ${names} still go to a load balancer that is not responding. ${node} is not taking over, because ${isUnreachable ? HEALTH.unreachable : 'it lacks the necessary servers or data'}`,
     next: ({ node, isUnreachable }) => [
-      `If that load balancer is gone for good, ${isUnreachable ? 'open the port' : 'restore its data'}. To take over the traffic now`,
+      `If the unresponsive load balancer is gone for good, ${isUnreachable ? 'open the public port on the standby' : 'restore its data'}. To take over the traffic now`,
       shell`muster move-address ${node} --yes`,
     ],
   },
@@ -222,7 +222,7 @@ export const addressSentence = sentenceMaker<AddressMessage>({
 
 const HEALTH: Readonly<Record<Health, string>> = {
   ready: 'ready',
-  alone: 'it cannot see any other cluster member',
+  alone: 'it cannot reach any other cluster member',
   'some-pools-empty': 'some of its pools have no live server',
   'all-pools-empty': 'none of its pools has a live server',
   unresponsive: 'its HAProxy is not responding',
@@ -248,7 +248,7 @@ const OBSTACLES: Readonly<Record<Obstacle, string>> = {
   'nft-refused':
     "the kernel rejected Muster's nft table. The table needs the kernel modules nft_socket, nft_dup_ipv4 and nft_dup_ipv6",
   'no-socket-destroy':
-    'the kernel cannot delete old sockets (INET_DIAG_DESTROY). Wait until that load balancer has been without the virtual IP for a minute',
+    'the kernel cannot delete old sockets (INET_DIAG_DESTROY). Wait until a minute has passed since that load balancer released the virtual IP',
   'arp-settings':
     'Muster cannot set net.ipv4.conf.all.arp_ignore=1 and arp_announce=2. In a container, set both with the sysctls option',
   bound: 'HAProxy is bound to the virtual IP itself. In the template, specify only the port: bind :80',

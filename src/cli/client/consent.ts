@@ -114,6 +114,6 @@ async function offerLines(
     return false
   for (const path of paths) document.setIn(path, document.createNode(value, { flow: true }))
   writeFileSync(file, document.toString({ lineWidth: 0, flowCollectionPadding: false }))
-  printMessage(`${file} now has that line. Remember to commit it.`)
+  printMessage(`Updated ${file}. Remember to commit it.`)
   return true
 }

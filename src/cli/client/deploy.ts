@@ -53,7 +53,7 @@ export const IGNORE_ERRORS = option(
 
 export const ACCEPT = listOption(
   '--accept <TOKEN>',
-  'accept a refused change without a prompt, using the token from the error message',
+  'confirm a change without a prompt, using the token that Muster printed when it refused the change',
 )
 
 /** The options that `muster deploy` and `rollback` share. */
@@ -318,7 +318,7 @@ function printSwaps({ swapped }: Deployment, terminal: Terminal): void {
     terminal.say(`the volume ${volume} has ${contents} here${back ?? ''}`, to)
     if (id && source.kind === 'snapshot')
       terminal.say(
-        `To export the data that was written after that time: ${shell`muster volumes export ${volume} DIRECTORY --snapshot ${id}`}${fileOption}`,
+        `To export the data that was written after the restored snapshot was taken: ${shell`muster volumes export ${volume} DIRECTORY --snapshot ${id}`}${fileOption}`,
         to,
       )
   }
@@ -356,7 +356,7 @@ async function finish(
     failed: hasRun
       ? `${before}, ${deployment.swapped.length > 0 ? 'on that data' : 'as before'}${keepsDatabases ? '. Its databases keep their new images and settings, because they may already have accepted writes' : ''}`
       : before,
-    unknown: `the result of this deploy is unknown. The hosts will agree on one release automatically within a minute. To see which release: muster status${fileOption}`,
+    unknown: `the result of this deploy is unknown. Within a minute, the hosts will automatically settle on the same release. To see which one: muster status${fileOption}`,
   }
   printSwaps(deployment, terminal)
   terminal.say(sentences[outcome])

@@ -160,7 +160,7 @@ async function secretsToSave(draft: Draft, isInUse: boolean): Promise<[string, s
     draft.notes.add(`The value of ${name} comes from your shell.`)
   const lacking = names.filter(name => !saved.includes(name))
   const question = {
-    text: `${draft.site.name} may already have values for ${joinNames(lacking)}, and with new values it could lose access to its data. Which values should it use?`,
+    text: `${draft.site.name} could lose access to its data if it already uses ${joinNames(lacking)} and the values change. Which values should it use?`,
     choices: {
       old: `The current ones, which I will copy into ${VARIABLES_FILE}`,
       new: 'New random ones',
@@ -284,7 +284,7 @@ async function write(
   const changed = [...files.map(([path]) => path), ...(mustIgnore ? ['.gitignore'] : [])]
   const ofSecrets =
     lines.length > 0
-      ? ` The secrets are in ${VARIABLES_FILE}, which git ignores, so keep a copy of that file.`
+      ? ` The secrets are in ${VARIABLES_FILE}, which git ignores, so back up that file separately.`
       : ''
   printMessage(printableLines(`Commit ${joinNames(changed)}.${ofSecrets}\n`))
 }

@@ -74,7 +74,7 @@ async function progressOf(
     const address = addresses.find(shared => shared.ip === ip)
     const old = address?.balancers.find(({ name }) => name === from)
     if (address === undefined || old === undefined)
-      return progress('waiting', `${from} is not reporting its connections to ${ip}`)
+      return progress('waiting', `${from} is not reporting how many connections are open to ${ip}`)
     if (address.active.includes(from))
       return address.active.length === 1 && address.movingTo === undefined
         ? progress('returned', `${from} holds ${ip} again; to see why: ${shell`muster history ${ip}`}`)

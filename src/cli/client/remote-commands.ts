@@ -129,7 +129,7 @@ function refuseUnclearCluster(options: OptionValues): void {
   if (others.length === 0) return
   const choices = [APPLICATION_FILE, ...others].map(file => shell`--file ${file}`).join(' or ')
   throw new UsageError(
-    `nothing was changed, because ${joinNames([APPLICATION_FILE, ...others])} each have their own hosts. To choose one, add ${choices}`,
+    `nothing was changed, because ${joinNames([APPLICATION_FILE, ...others])} each list their own hosts. To choose a file, add ${choices}`,
   )
 }
 

@@ -53,7 +53,7 @@ export async function runVolumeAction(
     const name = `the snapshot ${shortIdOf(found)}`
     if (found.copies.every(({ isOffsite }) => isOffsite) && !found.isPinned)
       throw new UsageError(
-        `${name} is only in backup.repository. To delete it there, use restic forget`,
+        `${name} is only in backup.repository. To delete it from there, run "restic forget"`,
       )
     await confirmDeletion(`${name} of ${found.volume}, size ${formatBytes(found.bytes)}`, options)
     await data.deleteSnapshot(found)

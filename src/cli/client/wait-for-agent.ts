@@ -78,6 +78,6 @@ export async function printStartAdvice(failure: unknown): Promise<void> {
   } catch (error) {
     problem = `\nIts configuration has an error:\n${messageOf(error)}`
   }
-  const advice = 'To see why: systemctl status muster, and journalctl -u muster'
+  const advice = 'To see why, run "systemctl status muster" and "journalctl -u muster"'
   printMessage(printableLines(hideSecrets(`Muster's systemd service is ${state}. ${advice}${problem}`)))
 }

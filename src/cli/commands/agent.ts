@@ -64,7 +64,7 @@ export function agentCommand(example: string, localFile?: string): CommandSpec {
       pathOption('--config-dir <DIR>', 'read all .json and .yaml files in this directory', 'dir'),
       option(
         '--notification-fd <N>',
-        'write a line to this file descriptor when the agent is up, for s6',
+        'write a line to this file descriptor when the agent is ready (for the s6 supervisor)',
       ),
       ...settingOptions,
     ],

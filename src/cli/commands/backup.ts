@@ -94,7 +94,7 @@ async function collectReports(
     )
   for (const { host } of reports.filter(({ dataOutside }) => dataOutside === 'unknown' && !onlyLists))
     problems.push(
-      `${host}: the backup may be INCOMPLETE, because Muster could not check for data outside the volumes. If no deploy is in progress, muster deploy explains why`,
+      `${host}: the backup may be INCOMPLETE, because Muster could not check for data outside the volumes. If no deploy is in progress, run muster deploy to see why the check failed`,
     )
   const places = [
     ...reports.map(({ host, snapshots }) => ({ host, isOffsite: false, snapshots })),

@@ -19,7 +19,7 @@ export const command: CommandSpec = {
     ),
     option('--traefik', 'create a permanent key for Traefik, and print the lines for traefik.yml'),
     option('--list', 'list the access keys on this host'),
-    option('--revoke <WHICH>', 'revoke keys; WHICH is a key ID, a user name, or all'),
+    option('--revoke <WHICH>', 'revoke keys; WHICH is a key ID, a user name, or "all"'),
   ],
   examples: ['muster dashboard', 'muster dashboard --revoke anna'],
   connection: 'api',
@@ -101,7 +101,9 @@ function printMetrics({ id, secret, address, origin = '', ip }: NewKey): void {
   printMessage(`\nAdd these lines to prometheus.yml. The key allows only GET /metrics on this host.`)
   printMessage(`It is valid until you revoke it: ${shell`muster dashboard --revoke ${id}`}`)
   if (target !== undefined && /^(127\.|\[::1\])/.test(target))
-    printMessage('If Prometheus runs on another host, set api.listen, and use that address.')
+    printMessage(
+      'If Prometheus runs on another host, set api.listen, and use that address as the target.',
+    )
 }
 
 function printTraefik({ id, secret, address, origin, problems }: NewKey): void {

@@ -21,10 +21,10 @@ export const command: CommandSpec = {
       '--hosts <HOST>',
       'when generating muster.yaml: a host to deploy to, as you would pass it to ssh',
     ),
-    option('--domain <NAME>', 'when generating muster.yaml: the domain of your site, or none'),
+    option('--domain <NAME>', 'when generating muster.yaml: your domain name, or "none"'),
     option(
       '--from <KIND>',
-      'when generating muster.yaml: the source to use (compose, dockerfile or code)',
+      'when generating muster.yaml: what to base it on ("compose", "dockerfile" or "code")',
     ),
   ],
   notes: `Muster deploys the application that ./muster.yaml describes. If that file doesn't exist, Muster offers to generate it from your repository, and asks for anything it can't detect.

@@ -26,7 +26,7 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 export const command: CommandSpec = {
   options: [
     option('--pool <NAME>', 'drain the server only in this pool'),
-    option('--list', 'list all drains; the same as muster drain without a server'),
+    option('--list', 'list the drained servers (the default if you name no server)'),
     option('--undo', 'put the server back in rotation on every load balancer'),
     option(
       '--timeout <DURATION>',
@@ -88,7 +88,7 @@ async function listDrains(options: DrainOptions, server: string | undefined): Pr
   print(drainsText(list))
   if (list.more === true)
     printMessage(
-      `only ${list.drains.length} drains shown; to check a specific server: muster drain --list SERVER`,
+      `only ${list.drains.length} drains are shown; to check a specific server: muster drain --list SERVER`,
     )
 }
 

@@ -20,7 +20,7 @@ async function runHandover(options: ApiOptions & { readonly force?: boolean }): 
     await apiRequest(socketOf(options), 'GET /v1/plan').catch((failure: unknown) => {
       if (failure instanceof ApiResponseError && failure.status === INVALID)
         throw new UsageError(
-          `${failure.message}\nThe agent is still running. Correct the file, or add --force`,
+          `${failure.message}\nThe agent is still running. Correct the configuration file, or add --force`,
         )
     })
   await apiRequest(socketOf(options), 'POST /v1/handover')

@@ -157,7 +157,7 @@ test('history --at prints the servers at that time, and says whether the agent w
   const stopped = { ...pools, agent: { event: 'stopped', at: iso(now - 2000) }, whole: false }
   expect(poolsHeading(stopped, now).slice(1)).toEqual([
     'the agent and HAProxy had stopped at 11:59:58.000',
-    'part of the event log is damaged; servers may be missing',
+    'part of the event log is damaged, so this list may be incomplete',
   ])
   expect(poolsHeading({ ...pools, known: false, servers: [] }, now)).toEqual([
     `the event log has no records for 11:59:59.000 (${zoneOf(now)}); it begins at 11:59:51.000`,

@@ -21,8 +21,8 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 export const command: CommandSpec = {
   options: [
     option('--at <TIME>', `show the pools at this time: ${TIME_EXAMPLES}`),
-    option('--since <TIME>', 'only records since this time'),
-    option('--until <TIME>', 'only records until this time'),
+    option('--since <TIME>', 'show only records since this time'),
+    option('--until <TIME>', 'show only records up to this time'),
     option(
       '--kind <KINDS>',
       'only these kinds of records, separated by commas: member, service, receipt, command, guard, outlier, check, agent, alert, scale, address',
@@ -115,7 +115,7 @@ export function poolsHeading(response: HistoryPools, nowMs: number): string[] {
   if (agent?.event === 'stopped') heading.push(`the agent and HAProxy had stopped at ${agentTime}`)
   if (agent?.event === 'handed over')
     heading.push(`the agent had stopped at ${agentTime} for a handover; HAProxy kept running`)
-  if (!isComplete) heading.push('part of the event log is damaged; servers may be missing')
+  if (!isComplete) heading.push('part of the event log is damaged, so this list may be incomplete')
   return heading
 }
 
@@ -160,7 +160,7 @@ async function readPages(socket: string, query: HistoryRequest, count: number) {
     const page = await apiRequest(socket, 'GET /v1/history', { ...query, before, limit })
     if (!('records' in page))
       throw new Error(
-        'the agent sent pools instead of records; it may be running a different version of Muster',
+        'the agent sent an unexpected response; it may be running a different version of Muster',
       )
     records = [...page.records, ...records]
     // Two pages can count the same damaged records, so the numbers are not added.

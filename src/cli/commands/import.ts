@@ -284,7 +284,7 @@ async function checkWithHaproxy(
   }
 }
 
-const TEMPLATE_HINT = `If a load balancer already lists this host in its template, remove that line there first, then run muster apply.
+const TEMPLATE_HINT = `If a load balancer already lists this host in its template, first remove that line and run muster apply on the load balancer.
 That way, no requests are lost while the old service stops.
 `
 

@@ -4,7 +4,7 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 import { report } from '../output/output.ts'
 
 export const command: CommandSpec = {
-  options: [option('--replay', 'also receive old user events')],
+  options: [option('--replay', 'also receive user events that were sent before this agent joined')],
   examples: ['muster join 10.0.0.2 10.0.0.3:7946'],
   connection: 'rpc',
   async run(options: JoinOptions, addresses) {

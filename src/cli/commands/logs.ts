@@ -201,7 +201,7 @@ async function reportAbsentHosts(socket: string): Promise<void> {
 function reportMissing(sources: readonly HostLogSource[]): void {
   for (const { failure } of sources) {
     if (failure === undefined || failure instanceof NotFoundError) continue
-    printMessage(printableLines(`${failure.message}; its lines are missing`))
+    printMessage(printableLines(`${failure.message}; that host's log lines are not shown`))
     process.exitCode = EXIT.failed
   }
 }

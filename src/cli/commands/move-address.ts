@@ -39,8 +39,8 @@ export const command: CommandSpec = {
     option('--reason <TEXT>', 'a reason to record in the event log'),
   ],
   notes:
-    'Without TO, the virtual IP moves to the healthiest of the other load balancers. If there are several virtual IPs, all of them move to TO; ' +
-    'without TO, only those that this load balancer holds are moved. ' +
+    'With TO, all virtual IPs move to that load balancer. ' +
+    'Without TO, the virtual IP moves to the healthiest of the other load balancers; if there are several virtual IPs, only those on this load balancer move. ' +
     'With failover.hook, the hook runs even if TO is already active. ' +
     'If connections from the previous move are still open, a move to a third load balancer waits for them to close.\n\n' +
     'Exit status 0: the previous load balancer has no connections left. 4: refused. 5: timed out; the connections stay open.',
@@ -109,7 +109,7 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
   for (const { state, text, connections } of ends)
     say(
       state === 'waiting' && connections !== undefined
-        ? `${text}. Its connections stay open, and muster status shows how many are left`
+        ? `${text}. The remaining connections stay open, and muster status shows how many are left`
         : text,
     )
   if (formatOf(options) === 'json')

@@ -27,7 +27,7 @@ export const command: CommandSpec = {
     option('--no-wait', 'do not wait until the new instance is ready'),
   ],
   notes:
-    'Open requests finish first. If the instance is the last server in its pool, the restart waits until another server is back. To restart it ' +
+    'Open requests finish first. If the instance is the last server in its pool, the restart waits until another server is in rotation. To restart the instance ' +
     'anyway, run the command again.\n\n' +
     'With --all-hosts, the restart stops at the first replica that fails to become ready, and the other replicas keep ' +
     'running. If you press Ctrl-C, the current host finishes its restart, and the remaining hosts are not restarted.\n\n' +

@@ -21,14 +21,17 @@ export const command: CommandSpec = {
       '--from <HOST>',
       'recover from the loss of the specified host by restoring its volumes on its backup host',
     ),
-    option('--time <TIME>', 'use the last snapshot before this time, such as 2h or 2027-01-02T03:00Z'),
+    option(
+      '--time <TIME>',
+      'use the last snapshot before this time, such as 2h (two hours ago) or 2027-01-02T03:00Z',
+    ),
     listOption('--volume <NAME>', 'restore only this volume'),
     listOption('--snapshot <ID>', 'restore the snapshot with this ID (see muster backup --list)'),
     listOption('--skip <HOST>', 'continue without the specified host if it is down'),
     ACCEPT,
     option(
       '--yes',
-      'do not ask for confirmation; with --from, you also confirm that the lost host is powered off if it is unreachable over SSH',
+      'do not ask for confirmation; with --from, also assume that the lost host is powered off if SSH cannot reach it',
     ),
     option('--verbose', 'print every step'),
   ],
@@ -52,7 +55,7 @@ APPLICATION is only a safety check: the restore is refused if the current direct
         `the application here is ${application.name}, not ${name}. Select the right one with --file, or change to its directory`,
       from &&
         hosts.every(host => labelOf(host) === from) &&
-        `${from} is the only host. Replace it in "hosts", and run muster deploy, which offers to restore the snapshots in backup.repository`,
+        `${from} is the only host. Replace it with a new host under "hosts" in muster.yaml, then run muster deploy, which offers to restore the snapshots in backup.repository`,
       snapshots.length > 0 && time !== undefined && 'use either --snapshot or --time',
     ].find(Boolean)
     if (problem) throw new UsageError(printable(problem))

@@ -31,7 +31,7 @@ const HEAD = `# These are all the values that a template can use. Write {{node.n
 export async function runTemplate(options: TemplateOptions, name = 'slots'): Promise<void> {
   if (options.data === true) return printData(options)
   if (name !== 'slots' && name !== 'named')
-    throw new UsageError(`there is no built-in template "${name}"; use slots or named`)
+    throw new UsageError(`there is no built-in template "${name}"; use "slots" or "named"`)
   const { builtInTemplate } = await import('../../agent/index.ts')
   const template = await builtInTemplate(name)
   if (formatOf(options) === 'json') printJson({ name, template })

@@ -14,7 +14,7 @@ export const command: CommandSpec = {
     option('--yes', 'import or delete without asking for confirmation'),
     listOption(
       '--accept <TOKEN>',
-      'for an import: accept a change that Muster refused, as in muster deploy',
+      'for an import: allow a change that Muster refused (see muster deploy --accept)',
     ),
     option(
       '--force',

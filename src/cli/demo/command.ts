@@ -11,9 +11,9 @@ export const command: CommandSpec = {
   options: [
     option(
       '--keys',
-      'start three servers, then press a to add one, s to stop one, k to kill one, or q to quit',
+      'start three servers, then press "a" to add one, "s" to stop one, "k" to kill one, or "q" to quit',
     ),
-    option('--check', 'add, stop and kill servers without a terminal, then print a table'),
+    option('--check', 'add, stop and kill servers automatically, then print the results'),
     option('--template <NAME>', "HAProxy's template: slots, named or classic (default: slots)"),
     option('--seconds <N>', 'length of the check in seconds, 35 to 3600 (default: 60)'),
     option('--rate <N>', 'requests per second, 1 to 5000 (default: 50 with --keys, 600 with --check)'),

@@ -70,7 +70,7 @@ async function act(
     return `${name} served its first request ${followedMs.toFixed(0)} ms after it started`
   }
   const server = sandbox.servers.at(key === 's' ? 0 : -1)
-  if (server === undefined) return 'there is no server; press a to add one'
+  if (server === undefined) return 'no server is running; press "a" to add one'
   if (key === 's') {
     say(`stopping ${server.name} …`)
     await sandbox.stopServer(server)

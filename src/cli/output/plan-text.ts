@@ -102,7 +102,7 @@ function addressTexts(settings: PlanReport['settings']): string[] {
 function certificateTexts(settings: PlanReport['settings']): string[] {
   if (!settings.some(({ path }) => path === 'acme.directory')) return []
   const lines = [
-    'all certificates for tls.hosts will be ordered again from the new certificate authority. The old ones stay in use until then',
+    'all certificates for tls.hosts will be ordered again from the new certificate authority. The old certificates stay in use until the new ones are issued',
     'all load balancers need the same acme.directory',
   ]
   return [`certificates\n${indent(lines.join('\n'))}`]

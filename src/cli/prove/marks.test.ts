@@ -10,7 +10,7 @@ test('what a command tells is done, and what makes no sense is answered with a r
   await tellProver(marks.path, ['mark', 'the', 'second act'])
   await tellProver(marks.path, ['kill-begins', 'web-1'])
   expect(ledger.kills).toBe(1)
-  await expect(tellProver(marks.path, ['kill-ends', 'web-2'])).rejects.toThrow('no kill had begun')
+  await expect(tellProver(marks.path, ['kill-ends', 'web-2'])).rejects.toThrow('without a matching')
   await tellProver(marks.path, ['kill-ends', 'web-1'])
   await expect(tellProver(marks.path, ['stop'])).rejects.toThrow('"stop" is not one of')
   expect(ledger.stats(0).acts.map(({ name }) => name)).toEqual(['start', 'the second act'])

@@ -58,7 +58,7 @@ function applyLine(line: string, load: MarkedLoad): string {
     if (word === 'mark' && name !== '') load.beginAct(name)
     else if (word === 'kill-begins') load.killBegins(server)
     else if (word === 'kill-ends') load.killEnds(server)
-    else return `"${word}" is not one of mark NAME, kill-begins [SERVER], kill-ends [SERVER]`
+    else return `"${word}" is not one of "mark NAME", "kill-begins [SERVER]" or "kill-ends [SERVER]"`
     return 'ok'
   } catch (failure) {
     return messageOf(failure)

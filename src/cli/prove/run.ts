@@ -186,7 +186,7 @@ async function findingsOf(
   const objections = [...findObjections(stats), ...found.objections]
   if (openKills > 0)
     objections.push(
-      '"kill-begins" was not followed by "kill-ends", so later failures could be counted as unknown',
+      '"kill-begins" was not followed by "kill-ends", so lost requests after that point may have been counted as "unknown"',
     )
   if (ended !== undefined && ended.exitCode !== 0)
     objections.push(

@@ -48,7 +48,7 @@ export async function runScenario(options: ScenarioOptions, signal: AbortSignal)
   printMessage(
     `${scenario} on ${sandbox.site}: ${rate} requests a second of each kind (${kinds.join(', ')})`,
   )
-  printMessage(shell`to repeat the same acts: --seed ${seed}`)
+  printMessage(shell`to repeat the same actions: --seed ${seed}`)
   const progress = scope.use(showProgress(load, clock))
   await sleep(clock, LEAD_MS, signal).catch(() => {}) // aborted
   const acts = await direct(

@@ -55,7 +55,7 @@ const NEEDED = {
     "agents need a cluster key to send requests to each other. Create one with muster keygen, and set it as cluster.encrypt in the agent's configuration on every host. In containers, set MUSTER_CLUSTER_ENCRYPT",
   balancer:
     "load balancers need a balancer key to send this request to each other. Create one with muster keygen, and set it as cluster.balancer_key in the agent's configuration on every load balancer",
-  port: 'agents need a cluster key and api.peer_port to send requests to each other, but this agent has no peer port. Set the same port on every host, usually 7947',
+  port: 'agents need a cluster key and api.peer_port to send requests to each other, but this agent has no peer port. Set api.peer_port to the same value on every host, usually 7947',
 }
 
 /** This agent lacks the key for asking other agents, or may not use it. Nothing was sent. */

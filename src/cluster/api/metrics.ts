@@ -292,7 +292,7 @@ function backupMetrics(volumes: readonly VolumeReport[]): string[] {
   return [
     metric(
       'backup_timestamp_seconds',
-      'Unix time up to which the backup contains all writes, or 0 if there is no backup.',
+      'Unix time before which all writes are included in the backup, or 0 if there is no backup.',
       samples,
     ),
   ]

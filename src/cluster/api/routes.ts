@@ -72,7 +72,7 @@ export const ROUTES = {
         'Returns only the lines that contain this literal text. This filter is applied after the other parameters. Without `service`, the access log is searched too. A page can be empty even though `more` is true.',
       ),
       after: params.optionalText.describe(
-        'The `next` value of the previous page, to get the lines that follow it. If it is given, `since` and `last` are ignored.',
+        'To get the next page, pass the `next` value from the previous page. If this parameter is set, `since` and `last` are ignored.',
       ),
       since: params.time.describe('Returns lines from this time onward.'),
       last: params
@@ -154,7 +154,7 @@ export const ROUTES = {
     isForBalancers: true,
   },
   'GET /v1/traffic': {
-    summary: 'Returns the traffic of the last hour.',
+    summary: 'Returns traffic statistics for the last hour.',
     rights: ['socket', 'viewer', 'operator'],
     response: 'TrafficHistory',
     isForBalancers: true,
@@ -202,7 +202,7 @@ export const ROUTES = {
     rights: ['socket', 'traefik'],
     query: z.object({
       user: params.optionalText.describe(
-        'Set automatically from the API key. If it is present, the request counts as a poll by Traefik, and a service waits for such a poll before it stops.',
+        'Set automatically from the API key. This parameter marks the request as coming from Traefik. Before a service stops, it waits for Traefik to fetch the updated list.',
       ),
     }),
     response: 'TraefikDocument',
@@ -289,7 +289,7 @@ export const ROUTES = {
 
   'GET /v1/scale': {
     summary:
-      'Returns how many replicas each service or pool with `scale` has, where they run, and why that many are needed.',
+      'For each service or pool that sets `scale`, returns the number of replicas, where they run, and why that many are needed.',
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({
       service: params.subject.describe('The name of a service or pool. Default: all of them.'),

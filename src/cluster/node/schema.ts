@@ -89,7 +89,9 @@ export const cluster = section({
     ),
   rejoin_after_leave: flag
     .default(false)
-    .describe("Rejoins the members in Serf's snapshot file even if the agent had left the cluster."),
+    .describe(
+      "Rejoins the cluster through the members in Serf's snapshot file, even if the agent previously left the cluster.",
+    ),
   tags_file: path
     .optional()
     .describe(

@@ -126,5 +126,5 @@ test("a cloud's metadata address is no server, even for a balancer with a link-l
 test('a range that overlaps earlier ports keeps its other ports', () => {
   const { endpoints, refused } = read({ 'pool.web': '5!+2-3!+1-6' })
   expect(endpoints.filter(({ state }) => state === 'ready').map(({ port }) => port)).toEqual([1, 4, 6])
-  expect(refused).toEqual(['pool web: 1-6 has a port that is listed twice'])
+  expect(refused).toEqual(['pool web: 1-6 includes a port that is already listed'])
 })

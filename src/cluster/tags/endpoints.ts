@@ -177,7 +177,7 @@ function readPool(pool: string, value: string): RangeReading {
     const listed = ranges.filter(
       ({ port, lastPort }) => port <= range.lastPort && lastPort >= range.port,
     )
-    if (listed.length > 0) refused.push(`pool ${pool}: ${text} has a port that is listed twice`)
+    if (listed.length > 0) refused.push(`pool ${pool}: ${text} includes a port that is already listed`)
     ranges.push(...subtract(range, listed))
   }
   return { ranges, refused }

@@ -315,7 +315,7 @@ export class Deployment implements World, Disposable {
       await this.#settleVolumes()
       if (transfers.some(({ source }) => source.kind === 'written'))
         throw new Error(
-          `${messageOf(failure)}\nNo files were lost. To continue WITHOUT the written files, remove their path from muster.yaml and deploy again`,
+          `${messageOf(failure)}\nNo files were lost. To continue WITHOUT the files that the application wrote, remove their path from muster.yaml and deploy again`,
           { cause: failure },
         )
       work.output.say(work.signal.aborted ? 'interrupted' : messageOf(failure))

@@ -120,7 +120,7 @@ async function saveFiles(
     signal,
   )
   if ((await survey(directory)).hasDevice)
-    throw new Error('the host sent a device node, so it may be compromised')
+    throw new Error('the archive from the host contains a device node, so the host may be compromised')
 }
 
 async function saveDumps(chunks: Archive['chunks'], directory: string): Promise<void> {

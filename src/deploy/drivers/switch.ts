@@ -109,7 +109,7 @@ function printEnd(report: DeployReport, labelOf: (node: string) => string, outpu
   const { end, missed, hosts, error, stoppedBy = 'you', preDeploy } = report
   const later =
     end === 'done'
-      ? 'It will switch automatically when it is back'
+      ? 'This host will switch to the new release automatically when it is back'
       : 'If this host has not rolled back yet, it will do so within a minute'
   for (const { node, problem } of missed) output.say(`${problem}. ${later}`, labelOf(node))
   if (end === 'done') return

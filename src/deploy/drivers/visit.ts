@@ -39,7 +39,7 @@ export async function visitSite(
   const isHttps = addresses.some(address => address.startsWith('https:'))
   const lacksCertificate = isHttps && (await awaitCertificates(entrance, work)) === false
   const advice = lacksCertificate
-    ? 'See above for why the certificate is missing'
+    ? 'The output above explains why the certificate is missing'
     : `Its domain must resolve to ${host}, and ports ${httpPort} and ${httpsPort} must be open there`
   const untilMs = performance.now() + (awaitsDns && !lacksCertificate ? MOVE_MS : 0)
   const mustWork = isRepeat || entrance.areDomainsNew

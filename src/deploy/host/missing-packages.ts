@@ -29,6 +29,6 @@ export function adviseOnMissingPackage(line: string): string | undefined {
   if (name !== undefined)
     return `The build could not find ${missing}. Add ${name} to "packages" in muster.yaml, and deploy again`
   return missing.endsWith('.h')
-    ? `The build could not find the header ${missing}. Look up the Debian package that has it ("apt-file search ${missing}"), and add that to "packages" in muster.yaml`
+    ? `The build could not find the header ${missing}. Find the Debian package that provides it ("apt-file search ${missing}"), and add that package to "packages" in muster.yaml`
     : undefined
 }

@@ -30,7 +30,7 @@ const OBSTACLES: Record<Obstacle, string> = {
 export const DATA_REFUSALS = {
   'volume-moves': (move: Doubt<{ to: string; services: Names }>) =>
     [
-      `the volume ${move.volume} is on ${move.on}, but muster.yaml puts ${joinNames(move.services)} on ${move.to}. A service that stores data runs on the first host unless it has "hosts"`,
+      `the volume ${move.volume} is on ${move.on}, but muster.yaml puts ${joinNames(move.services)} on ${move.to}. A service that stores data runs on the first host unless you set "hosts" for that service`,
       `To keep the data where it is, add this line to ${joinNames(move.services)}: hosts: ${yamlList([move.on])}`,
       `To move the data to ${move.to}, which stops the application during the copy, ${consentText(move)}`,
     ].join('\n'),
@@ -88,9 +88,9 @@ export const DATA_REFUSALS = {
   'restore-unconfirmed': ({ hosts }: { hosts: Names }) =>
     `no load balancer is responding, so Muster cannot confirm which release the hosts should run. To restore on one host alone, add${hosts.map(host => shell` --skip ${host}`).join('')}`,
   'no-standby': ({ lost }: { lost: string }, { fileOption }: Wording) =>
-    `none of the reachable hosts has the services of ${lost}, because only its backup host keeps them. If the backup host is lost too, replace both hosts in "hosts", and then deploy, which lets you choose from the remaining snapshots: muster deploy${fileOption}`,
+    `none of the reachable hosts has a copy of the services that ran on ${lost}, because only that host's backup host keeps one. If the backup host is lost too, replace both hosts in "hosts", and then deploy, which lets you choose from the remaining snapshots: muster deploy${fileOption}`,
   'no-build-host': ({ hosts, kind }: { hosts: Names; kind: string }) =>
-    `${joinNames(hosts)} would need a separate build for ${printable(kind)}. A build gets the environment variables of all services with "build", but no host of that kind runs all of those services. Add one such host to the "hosts" of each of those services, or use hosts of one kind`,
+    `${joinNames(hosts)} would need a separate build for ${printable(kind)}. A build gets the environment variables of all services with "build", but no host with that platform runs all of those services. Add one such host to "hosts" in each of those services, or use the same platform on all hosts`,
   'volume-left': (
     left: Doubt<
       {
@@ -120,9 +120,9 @@ export const DATA_REFUSALS = {
     ].join('\n')
   },
   'volume-remounted': (doubt: Doubt<{ service: string; from: string; to: string }>) =>
-    `${volumeText(doubt)} has the data at ${doubt.from}, but this release uses ${doubt.to}, so ${doubt.service} may start empty. To keep the data, keep ${doubt.from}\nIf you have made sure that ${doubt.service} finds its data at the new path, ${consentText(doubt)}`,
+    `${volumeText(doubt)} provides the data at ${doubt.from}, but this release expects the data at ${doubt.to}, so ${doubt.service} may start empty. To keep the data, keep the path ${doubt.from}\nIf you have made sure that ${doubt.service} finds its data at the new path, ${consentText(doubt)}`,
   'volume-lost': (doubt: Doubt<{ hasFiles: boolean; allLost: Names }>, { fileOption }: Wording) =>
-    `${volumeText(doubt)} is gone${doubt.hasFiles ? ', and the files in its place are of unknown age' : ''}. If it is on a separate disk, mount that disk. To restore a backup: muster restore${doubt.allLost.map(name => shell` --volume ${name}`).join('')}${fileOption}\nTo start ${doubt.hasFiles ? 'on these files' : 'EMPTY'}, ${consentText(doubt)}`,
+    `${volumeText(doubt)} is gone${doubt.hasFiles ? ', and the files in its place are of unknown age' : ''}. If it is on a separate disk, mount that disk. To restore a backup: muster restore${doubt.allLost.map(name => shell` --volume ${name}`).join('')}${fileOption}\nTo start ${doubt.hasFiles ? 'with these files' : 'EMPTY'}, ${consentText(doubt)}`,
   'volume-has-backup': (
     fields: Consent & {
       volume: string
@@ -177,19 +177,19 @@ export const DATA_REFUSALS = {
     ].join('\n')
   },
   'bind-mount-shared': (doubt: Doubt<{ others: Names }>) =>
-    `${volumeText(doubt)} has files that ${joinNames(doubt.others)} also writes to. If you are deploying a staging copy, it would change production's data, so use another path, or add :ro to make the mount read-only\nIf both applications should write there, ${consentText(doubt)}`,
+    `${volumeText(doubt)} has files that ${joinNames(doubt.others)} also writes to. A staging copy would change production's data there. If you are deploying one, use another path, or add :ro to make the mount read-only\nIf both applications should write there, ${consentText(doubt)}`,
   'not-a-data-host': ({ from, hosts }: { from: string; hosts: Names }) =>
     `--from: there is no record of a volume on ${from}. This option expects a name from "hosts", and the data is on ${joinNames(hosts)}`,
   'data-changed': (_fields: object) =>
     'the volumes or their snapshots changed while this command was running, so it stopped',
   'two-changes': ({ volume }: { volume: string }) =>
-    `this deploy would move written files into the volume ${volume}, and also replace it. Add the new path in a separate deploy`,
+    `this deploy would move existing files into the volume ${volume} and replace that volume at the same time. Add the new path in a separate deploy`,
   'volume-host-skipped': (named: Named) =>
-    `${volumeText(named)} is new, so that host cannot be skipped`,
+    `${volumeText(named)} has yet to be created, so that host cannot be skipped`,
   'volume-older': (doubt: Doubt) =>
     `this release would use data that an earlier deploy left in ${volumeText(doubt)}. Anything written since then is missing from that data. To use that data anyway, ${consentText(doubt)}`,
   'volume-split': (doubt: Doubt<{ to: string }>) =>
-    `${volumeText(doubt)} contains data, but ${doubt.to} would start without it. Hosts do not share a volume. To keep the data for all users, add this line to the services that use the volume: hosts: [${doubt.on}]\nIf ${doubt.to} should have separate data, ${consentText(doubt)}`,
+    `${volumeText(doubt)} contains data, but ${doubt.to} would start without it. Hosts do not share a volume. To make all replicas use the existing data, add this line to the services that use the volume: hosts: [${doubt.on}]\nIf ${doubt.to} should have separate data, ${consentText(doubt)}`,
   'volume-of-other-name': (doubt: Doubt<{ other: string } & Carried>, wording: Wording) =>
     [
       `${volumeText(doubt)} was used by ${doubt.other}. If you renamed that application, it would now start without its data. To keep the data, keep the old name: name: ${doubt.other}`,
@@ -197,7 +197,7 @@ export const DATA_REFUSALS = {
       `If this is another application, or to continue WITHOUT that data, ${consentText(doubt)}. Its files are not deleted`,
     ].join('\n'),
   'volume-not-empty': (doubt: Doubt) =>
-    `this deploy would move written files into ${volumeText(doubt)}, which already contains files. Give the written files a volume of their own\nTo mix them with the existing files, ${consentText(doubt)}. The volume's current contents are kept as a snapshot`,
+    `this deploy would move files from outside the volumes into ${volumeText(doubt)}, which already contains files. Use a separate volume for the files being moved\nTo mix them with the existing files, ${consentText(doubt)}. The volume's current contents are kept as a snapshot`,
   'no-copy-for-image': (
     doubt: Doubt<{
       service: string
@@ -208,7 +208,7 @@ export const DATA_REFUSALS = {
     { fileOption }: Wording,
   ) =>
     [
-      `${doubt.service} is changing to a new image, but Muster can't try it on a copy of ${volumeText(doubt)}, because ${doubt.obstacle ? OBSTACLES[doubt.obstacle] : `the disk needs ${formatBytes(doubt.bytes)} more free space`}. If the image fails on the volume itself, it can destroy the data`,
+      `${doubt.service} is changing to a new image, but Muster can't try it on a copy of ${volumeText(doubt)}, because ${doubt.obstacle ? OBSTACLES[doubt.obstacle] : `the disk needs ${formatBytes(doubt.bytes)} more free space`}. Without a copy, the new image runs on your live data, and could destroy that data if something goes wrong`,
       doubt.hasBackup
         ? `To take a backup and then change the image in place, ${consentText(doubt)}`
         : `That volume has no backups, so first run: ${shell`muster volumes export ${doubt.volume} DIRECTORY`}${fileOption}\nThen, to change the image in place, ${consentText(doubt)}`,
@@ -287,11 +287,11 @@ export const DATA_NOTES = {
   'keep-backup-password': (_fields: object) =>
     'note: KEEP THE VALUE OF backup.password with your other secrets, somewhere other than your machine and the hosts. Without it, nobody can read backup.repository',
   'data-host-skipped': (named: Named, wording: Wording) =>
-    `warning: ${volumeText(named)} stays on that host, so its services are DOWN as long as that host is down. ${toRestore(named.on, wording)}`,
+    `warning: ${volumeText(named)} is not moved, so the services that use it are DOWN until that host is back. ${toRestore(named.on, wording)}`,
   'older-copy-kept': (named: Named) =>
     `note: ${volumeText(named)} is from before a restore, and may have writes that no other copy has. Inspect it before you delete it`,
   'image-waits': (waiting: Doubt<{ service: string; image: string }>) =>
-    `note: ${waiting.image} on ${waiting.on} now refers to a different image than the one that ${waiting.service} runs. To try it on a copy and switch to it, ${consentText(waiting)}`,
+    `note: ${waiting.image} on ${waiting.on} now refers to a different image than the one that ${waiting.service} runs. To try the new image on a copy of the data and then switch to that image, ${consentText(waiting)}`,
   'no-backup-host': ({ on }: { on: string }, { fileOption }: Wording) =>
     `warning: after this restore, no other host copies the backups of ${on}. If the lost host doesn't come back, replace it with a new one in "hosts". Then deploy again (you will need the application's secrets): muster deploy${fileOption}`,
   'image-restored': ({ service, image }: { service: string; image: string }) =>
@@ -361,7 +361,7 @@ function adviceText({ replica, host, token, advice }: Advised, { fileOption }: W
   }
   return [
     ...lines,
-    'If these files are not data, and each deploy may delete them:',
+    "If you don't need these files, and it is safe for every deploy to delete them:",
     `  ephemeral: ${yamlList(ephemeral)}`,
   ]
 }

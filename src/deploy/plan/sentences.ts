@@ -89,9 +89,9 @@ const REFUSALS = {
     `this host has the same address or WireGuard key as ${holder}. If it is not a clone of that host, it may be compromised. ${toSkip(host)}`,
   'network-changed': ({ host, recorded }: On<{ recorded: string }>) =>
     `this host had the address ${recorded}, but the other hosts can no longer reach it over a private network. Open TCP port 7946 on this host. If the host has moved, set "wireguard: true". ${toSkip(host)}`,
-  'tunnel-full': (_fields: On) => 'the tunnel has no free address for this host',
+  'tunnel-full': (_fields: On) => 'the WireGuard network has no free IP address left for this host',
   'no-service-address': ({ service }: { service: string }) =>
-    `${service} has no address yet, so its host cannot be skipped`,
+    `${service} has not been assigned an address yet, so its host cannot be skipped`,
 
   // The balancers
   'balancers-change': ({ from, to, token }: { from: Names; to: Names; token: string }) =>
@@ -105,9 +105,9 @@ const REFUSALS = {
   'balancer-key-elsewhere': ({ node }: { node: string }) =>
     `a new load balancer needs the balancer key from ${node}. Add that host to "hosts"`,
   'balancer-left-out': ({ node }: { node: string }, { application }) =>
-    `the load balancer ${node} has the routes of ${application}, but this deploy would not update them. Add that host to "hosts"`,
+    `the load balancer ${node} routes requests to ${application}, but this deploy would not update its routes. Add that host to "hosts"`,
   'port-taken': ({ program = 'another program', port, free }: Listener & { free: Names }) =>
-    `${program} listens on port ${port}, so this host cannot be a load balancer. Stop and disable that program${free.length > 0 ? `, or add this line to muster.yaml and point your DNS records there: balancers: ${yamlList(free)}` : ''}`,
+    `${program} is already listening on port ${port}, so this host cannot be a load balancer. Stop and disable that program${free.length > 0 ? `, or add this line to muster.yaml and point your DNS records there: balancers: ${yamlList(free)}` : ''}`,
 
   // The code and the secrets
   'submodule-empty': ({ path }: { path: string }) =>
@@ -178,9 +178,9 @@ const REFUSALS = {
     return `there is no ${wanted === undefined ? 'earlier release' : shell`release ${wanted}`}${list.length > 0 ? `. The hosts have ${list.join('; ')}` : ''}`
   },
   'release-unconfirmed': (past: On<ReleaseRef>, wording) =>
-    `this host has ${releaseText(past)}, but no load balancer confirms that release. If you trust this host: ${rollbackTo(past, wording)}`,
+    `this host has ${releaseText(past)}, but no load balancer confirms that release. If you trust this host, run: ${rollbackTo(past, wording)}`,
   'release-before-clean': (past: ReleaseRef, wording) =>
-    `${releaseText(past)} is from before the deploy with --clean, so it has the old secrets, and may still be vulnerable. To roll back anyway: ${rollbackTo(past, wording)}`,
+    `${releaseText(past)} is from before the deploy with --clean, so it contains the old secrets and may still be vulnerable. To roll back anyway: ${rollbackTo(past, wording)}`,
   'release-lacks-routes': (past: ReleaseRef, wording) =>
     incomplete(past, 'no load balancer has its routes, with their passwords and protections', wording),
   'release-lacks-service': (past: ReleaseRef & { service: string; hosts: Names }, wording) =>
@@ -192,7 +192,7 @@ const REFUSALS = {
   'release-lacks-files': (past: ReleaseRef & { hosts: Names }, wording) =>
     incomplete(past, `no host has the release's files for ${joinNames(past.hosts)}`, wording),
   'protection-removed': (past: ReleaseRef & { key: string; pool: string }, wording) =>
-    `that release has no ${past.key}, so anyone could access ${past.pool}. To keep that protection, use git revert and muster deploy\nTo roll back anyway: ${rollbackTo(past, wording)} --force`,
+    `anyone could access ${past.pool} after this rollback, because the earlier release has no ${past.key}. To keep that protection, undo your changes with git revert, and then run muster deploy\nTo roll back anyway: ${rollbackTo(past, wording)} --force`,
 } satisfies Table
 
 /** The command prints each of these once, and goes on. */
@@ -231,7 +231,7 @@ const NOTES = {
     { part, kinds }: { part: string; kinds: readonly { kind: string; hosts: Names }[] },
     { application },
   ) =>
-    `note: the hosts are of ${kinds.length} kinds, so ${part === 'app' ? application : part} is built ${kinds.length} times (${kinds.map(({ kind, hosts }) => `${joinNames(hosts)}: ${kind}`).join('; ')}). Separate builds can produce different files (Next.js builds do), so a page from one host may not work with the scripts from another. Use hosts of one kind`,
+    `note: the hosts run ${kinds.length} different platforms, so ${part === 'app' ? application : part} is built ${kinds.length} times (${kinds.map(({ kind, hosts }) => `${joinNames(hosts)}: ${kind}`).join('; ')}). Separate builds can produce different files (Next.js builds do), so a page from one host may not work with the scripts from another. Use the same platform on all hosts`,
   'services-removed': ({ services }: { services: Names }) =>
     `this deploy removes ${services.join(', ')}`,
   ...DATA_NOTES,
@@ -269,12 +269,12 @@ const NOTES = {
   'neighbour-without-routes': ({ application }: { application: string }) =>
     `warning: none of these load balancers has the routes of ${application}. Run muster deploy in that application's directory. Its services and data stay as they are`,
   'neighbour-incomplete': ({ application, lacks }: { application: string; lacks: Names }) =>
-    `note: ${application} needs its own deploy to get ${joinNames(lacks)}`,
+    `note: ${application} must be deployed separately to get ${joinNames(lacks)}`,
   'neighbour-not-copied': ({
     application,
     problem,
   }: On<{ application: string; problem: string | undefined }>) =>
-    `note: ${application} needs its own deploy, because it cannot be copied here${ifKnown`: ${problem}`}`,
+    `note: ${application} must be deployed separately, because it cannot be copied to this host${ifKnown`: ${problem}`}`,
 
   // Only a step that runs can find these.
   overtaken: (_fields: object) => 'another deploy changed the hosts first; planning again',

@@ -150,7 +150,7 @@ export function judgedLines({ domains, traffic, requests, errors }: Judged): str
     read: [
       errors === undefined
         ? `checked ${judged}${requests > 0 ? ', with no errors' : ''}`
-        : `warning: checked ${judged}, with ${errors}. There is no evidence that the old release did better`,
+        : `warning: checked ${judged}, with ${errors}. There is no evidence that the old release had fewer errors`,
     ],
   }
   return [...ofDomains, ...ofTraffic[traffic]].map(printable)

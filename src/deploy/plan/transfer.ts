@@ -48,7 +48,7 @@ export function transferText(
     `${timeText(ms)}` + (nowMs ? `, ${formatAge(Math.max(0, nowMs - ms))} ago` : '')
   switch (source.kind) {
     case 'files':
-      return `copy the volume ${volume} from ${source.from} to ${to}, with all its writes`
+      return `copy the volume ${volume} from ${source.from} to ${to}, including the latest writes`
     case 'dump':
       return `dump the volume ${volume} on ${source.from}, and load it into PostgreSQL ${source.major} on ${to}. The new database uses the image's default postgresql.conf and pg_hba.conf`
     case 'copy':

@@ -181,7 +181,7 @@ test('a peer that has gone is tried every second although others are alive, and 
   expect(warnings).toEqual([])
   expect(infos).toEqual([
     'a: joined the cluster',
-    'b: a peer from the join list is gone; retrying until it is back',
+    'b: a peer from the join list is no longer in the cluster; retrying until it is back',
     'b: a peer from the join list is now reachable',
   ])
 })

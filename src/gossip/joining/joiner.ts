@@ -179,7 +179,11 @@ class Joiner {
         { address, errors },
         'a peer from the join list is not responding; retrying until it responds',
       )
-    else log.info({ address, errors }, 'a peer from the join list is gone; retrying until it is back')
+    else
+      log.info(
+        { address, errors },
+        'a peer from the join list is no longer in the cluster; retrying until it is back',
+      )
   }
 
   /**

@@ -246,7 +246,10 @@ export class NodeTags {
         directTo: [...new Set([...otherBalancers(this.#serf), ...forTraefik, ...hosts])],
       })
     } catch (failure) {
-      this.#deps.log.warn({ reason: messageOf(failure) }, 'the new tags are spreading slowly')
+      this.#deps.log.warn(
+        { reason: messageOf(failure) },
+        "this host's new tags may take longer than usual to reach the other hosts",
+      )
     }
   }
 
@@ -341,7 +344,7 @@ export function assertTagsFit(ownTags: Tags, services: readonly ServiceSpec[]): 
   if (announces && bytes > TAGS_BYTES_MAX - RESERVED_BYTES)
     throw new TagsTooLargeError(
       bytes,
-      `The services need ${RESERVED_BYTES} of these bytes. Remove node.tags`,
+      `Muster reserves ${RESERVED_BYTES} bytes of that limit for announcing services. Remove node.tags`,
     )
 }
 

@@ -118,7 +118,7 @@ export const containerKeys = {
       'A health check, as in a Compose file. Unless `ready.http` or `ready.tcp` is set, the service is ready once `test` exits with status 0.',
     ),
   pull_policy: z
-    .enum(['missing', 'always'], 'must be missing or always')
+    .enum(['missing', 'always'], 'must be "missing" or "always"')
     .optional()
     .describe(
       'With `always`, Muster checks for a newer version of the image on every `muster restart` and whenever the service changes, but not after a crash or a reboot. Default: `missing`.',

@@ -39,7 +39,7 @@ const textWithoutNul = text.regex(/^[^\0]*$/, 'must not contain a NUL character'
 
 const ready = settings({
   tcp: z
-    .union([z.literal(true), port], 'must be true or a port')
+    .union([z.literal(true), port], 'must be true or a port number')
     .optional()
     .describe('The service is ready as soon as its port accepts connections.'),
   http: text
@@ -71,7 +71,7 @@ const stop = section({
     .default('SIGTERM')
     .describe('The signal that asks the service to stop.'),
   to: z
-    .enum(['main', 'all'], 'must be main or all')
+    .enum(['main', 'all'], 'must be "main" or "all"')
     .optional()
     .describe(
       'Which processes get the stop signal. `main` signals the program itself, even if a shell started it, but not its workers. A shell that has a `trap` must forward the signal itself. `all` signals the whole process group. Default: `main`.',
@@ -101,7 +101,7 @@ const stop = section({
       "How long the service keeps running after it is removed from the registries in `register`, or from the list that Traefik polls. This gives other load balancers time to notice the change and finish their requests. It can't be longer than `drain`. Default: `3s`.",
     ),
   silent: z // for balancers that do not answer
-    .enum(['proceed', 'wait'], 'must be proceed or wait')
+    .enum(['proceed', 'wait'], 'must be "proceed" or "wait"')
     .default('proceed')
     .describe(
       "What to do if a load balancer doesn't answer within `drain`. `proceed` stops the service anyway, and `wait` waits until the load balancer responds or is declared failed.",
@@ -115,7 +115,7 @@ const ends = z
 
 const restart = section({
   when: z
-    .enum(['always', 'on-failure', 'never'], 'must be always, on-failure or never')
+    .enum(['always', 'on-failure', 'never'], 'must be "always", "on-failure" or "never"')
     .optional()
     .describe(
       "When to restart a service that exited on its own. Default: `always`. A service that isn't restarted stays in the state `ended` until you run `muster restart`, change its settings, or reboot the host.",
@@ -179,7 +179,7 @@ const registries = settings({
 const register = z
   .union(
     [registry, z.array(registry), registries],
-    'must be consul, etcd or zookeeper, a list of them, or a map',
+    'must be "consul", "etcd" or "zookeeper", a list of these, or a map',
   )
   .transform((given, context): z.output<typeof registries> => {
     const names = typeof given === 'string' ? [given] : given
@@ -215,7 +215,7 @@ const step = settings({
     .boolean('must be true or false')
     .default(false)
     .describe(
-      "Runs the step with the agent's privileges, in `/`, and without the service's environment variables. Muster refuses this if a service's user can modify a file that the command mentions.",
+      "Runs the step with the agent's privileges, in `/`, and without the service's environment variables. Muster refuses to run the step if a service's user can modify any file named in the command.",
     ),
   may_fail: z
     .boolean('must be true or false')
@@ -338,7 +338,7 @@ export const service = settings({
       'Registers the service in `consul`, `etcd` or `zookeeper` while it is ready (see [Announcing services](announcing.md)). Specify one registry, a list of registries, or a map of settings. Requires `port`.',
     ),
   port: z
-    .union([port, z.literal('auto')], 'must be a port, or auto')
+    .union([port, z.literal('auto')], 'must be a port number or "auto"')
     .optional()
     .describe(
       'The port that the service listens on, which is also passed to it in the `PORT` environment variable. With `auto`, every instance gets a free port between 20000 and 29999, so that a new instance can become ready before the old one stops.',
@@ -461,7 +461,7 @@ export const service = settings({
   if (scale !== undefined)
     for (const problem of scaleProblems({ ...given, scale })) report(['scale'], problem)
   if (scale !== undefined && mayEnd(given.restart))
-    report(['restart'], '"scale" keeps a number of replicas running, so they are always restarted')
+    report(['restart'], 'the replicas of a service with "scale" are always restarted')
   if (perHost > 1 && hasFixedPort)
     report(
       ['scale', 'per_host'],

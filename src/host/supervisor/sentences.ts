@@ -146,7 +146,7 @@ export const SERVICE_REASONS: Sentences<ServiceMessage> = {
   'out-of-memory': ({ bytes, line }) =>
     bytes === undefined
       ? say`killed by the kernel: it needed more memory than \`mem_limit\` allows, or more than its host had available${ifKnown`: ${quoteLine(line)}`}`
-      : say`killed while using ${size(bytes)}, because its host was nearly out of memory and this instance had grown the most. Set \`mem_limit\` so that a leaking instance is replaced before this happens`,
+      : say`killed while using ${size(bytes)}, because its host was nearly out of memory and this instance's memory use had grown the most. Set \`mem_limit\` so that a leaking instance is replaced before this happens`,
   'not-started': ({ words, line }) => say`${words}${ifKnown`: ${quoteLine(line)}`}`,
   'probe-failed': ({ problem }) => say`the readiness check is failing: ${problem}`,
   'ready-timeout': ({ timeoutMs, problem, line }) =>
@@ -156,7 +156,7 @@ export const SERVICE_REASONS: Sentences<ServiceMessage> = {
   'ready-other-host': ({ host }) =>
     say`the check sent \`Host: ${host}\`. Set \`ready.host\` to a domain that the application accepts, such as one in ALLOWED_HOSTS`,
   'ready-other-path':
-    'set `ready.http` to a path that returns 200 without a password. If the application only responds this way while it is starting, set `ready.timeout`',
+    'set `ready.http` to a path that returns 200 without a password. If the application returns this status only during startup, set `ready.timeout`',
   'ready-other-request': ({ host }) =>
     say`the check sent \`Host: ${host}\`. Set \`ready.host\` to a domain that the application accepts, or set \`ready.http\` to a public path`,
   'ready-other-port':

@@ -7,7 +7,7 @@ import * as z from 'zod'
  */
 export const Engine = z.enum(
   ['postgres', 'mysql', 'paused', 'files'],
-  'must be postgres, mysql, paused or files',
+  'must be "postgres", "mysql", "paused" or "files"',
 )
 export type Engine = z.output<typeof Engine>
 

@@ -58,7 +58,7 @@ export function obstacleIn(
   if (has('refused'))
     return 'Nothing was written. Fix the lines that Muster cannot import, then run the import again'
   if (has('behaviour') && !isAccepted)
-    return 'Nothing was written, because of the differences above. If you can live with them, add --accept-differences'
+    return 'Nothing was written, because of the differences above. To import anyway, add --accept-differences'
   return undefined
 }
 

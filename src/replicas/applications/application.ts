@@ -153,11 +153,11 @@ export class Application {
       const isRival = ({ number, release }: Deploy) =>
         number === deploy.number && release !== deploy.release
       if (deploy.number <= (complete[0]?.number ?? 0) || offers.some(isRival))
-        throw new RefusedError(`another deploy of ${this.name} got there first`)
+        throw new RefusedError(`another deploy of ${this.name} started before this one could`)
       // The number comes from the clocks and the states of all hosts, and one of them may lie.
       if (!isPlausibleTime(deploy.number * 1_000, this.#deps.clock.wallMs()))
         throw new RefusedError(
-          `the deploy number ${deploy.number}, which is a timestamp, is too far ahead of this host's clock`,
+          `the deploy's timestamp (${deploy.number}) is too far ahead of this host's clock`,
         )
       const others = offers.filter(({ number }) => number !== deploy.number)
       await this.#save({ offers: [deploy, ...others].slice(0, OFFERS_MAX) })
@@ -214,7 +214,8 @@ export class Application {
     const offer = this.#offerOf({ number, release })
     if (stage === 'closed') await this.#withdraw(offer)
     else if (this.#saved.complete[0]?.number !== number) {
-      if (offer === undefined) throw new RefusedError(`deploy ${number} was not offered to this host`)
+      if (offer === undefined)
+        throw new RefusedError(`deploy ${number} has not been prepared on this host`)
       if (stage === 'complete') await this.#complete(offer)
       else this.#try(offer, stage, request)
     }
@@ -254,7 +255,9 @@ export class Application {
     if (open !== undefined && open.deploy.number !== deploy.number)
       throw new RefusedError(`a deploy by ${open.deploy.user} is in progress on this host`)
     if (open === undefined && clock.wallMs() > deploy.atMs + OFFER_MS)
-      throw new RefusedError(`deploy ${deploy.number} was offered to this host more than an hour ago`)
+      throw new RefusedError(
+        `deploy ${deploy.number} has expired, because it was prepared on this host more than an hour ago`,
+      )
     const stage = open !== undefined && hasReached(open.stage, wanted) ? open.stage : wanted
     // The list of a job only grows, so a shorter one is late.
     const tries = open !== undefined && open.tries.length > asked.length ? open.tries : asked

@@ -35,7 +35,7 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
     description: ({ node, application }) =>
       say`${application} ran on another host while ${node} was unreachable, so the two copies of its data differ. ${node} stopped the application but kept its files, which may contain changes that the other copy lacks`,
     next: ({ application }) => [
-      say`Deploy ${application} from its directory. The deploy asks which copy to keep, unless a restore has already settled that. Muster cannot merge the copies. To find the diverged copy's files`,
+      say`Deploy ${application} from its directory. Muster cannot merge the copies, so the deploy asks which copy to keep, unless a restore has already selected one. To find the diverged copy's files`,
       shell`muster volumes ${application}`,
     ],
   },

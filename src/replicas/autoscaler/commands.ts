@@ -57,7 +57,7 @@ export function requireReplicas(
   const found = findReplicas(all, name)
   if (found !== undefined) return found
   const names = all.map(replicas => replicas.name)
-  const others = names.length === 0 ? '' : say`. These can be scaled: ${names}`
+  const others = names.length === 0 ? '' : say`. You can scale: ${names}`
   const exists =
     supervisor.services().some(service => service.name === name) ||
     serf.members().some(member => poolsIn(member).includes(name))
@@ -95,7 +95,7 @@ function assertAllowed(
 ): void {
   if (number === 0 && pool !== undefined && force !== true)
     throw new RefusedError(
-      say`with 0 replicas, pool ${pool} cannot answer requests, and a request will not start a replica; nothing was changed. To do it anyway: ${shell`muster scale ${name} 0 --force`}`,
+      say`with 0 replicas, pool ${pool} cannot answer requests, and will not scale back up automatically; nothing was changed. To do it anyway: ${shell`muster scale ${name} 0 --force`}`,
     )
   // Each member can set a number, but only a balancer's own file may decide what its command costs.
   if (number !== undefined && number > max && hosts.length + lostHosts.length === 0)

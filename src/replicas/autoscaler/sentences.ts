@@ -96,7 +96,7 @@ export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
     summary: ({ pool }) => say`Pool ${pool} has more than one scale setting`,
     description: ({ pool, first, services }) =>
       first === undefined
-        ? say`pool ${pool} has a scale setting both in balancer.pools.${pool} and in the service ${services}. The traffic is counted once, but each setting starts replicas for it`
+        ? say`pool ${pool} has a scale setting both in balancer.pools.${pool} and in the service ${services}. As a result, both settings start replicas for the same traffic`
         : say`pool ${pool} has more than one service that scales with the traffic. ${services} gets the same number of replicas as ${first}`,
     next: ({ first }) =>
       first === undefined
@@ -138,7 +138,7 @@ export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
   'scale-orchestrator-undone': {
     ...NOT_SCALED,
     description: ({ workload, replicas }) =>
-      say`Muster is leaving ${workload} at ${count(replicas, 'replica')} for ten minutes, because something else changed the replica count after each of Muster's last three changes`,
+      say`something else overrode Muster's last three changes to the replica count of ${workload}, so Muster will leave it at ${count(replicas, 'replica')} for ten minutes`,
     next: ({ pool }) =>
       say`Remove the replica count from the configuration of the tool that changes it, or remove balancer.pools.${pool}.scale`,
   },

@@ -95,7 +95,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     summary: ({ application, node }) =>
       say`Pinned snapshots of ${application} are filling the disk on ${node}`,
     description: ({ application, node, bytes }) =>
-      say`the pinned snapshots and replaced contents of ${application} use ${size(bytes)} on ${node}, which is more than the free space there. Muster doesn't delete pinned snapshots, because they may contain the only copy of some data`,
+      say`the pinned snapshots of ${application}, together with the snapshots of its replaced data, use ${size(bytes)} on ${node}, which is more than the free space there. Muster doesn't delete pinned snapshots, because they may contain the only copy of some data`,
     next: ({ application }) => [
       'Delete the snapshots that you no longer need with muster volumes delete --snapshot. To list them',
       shell`muster backup ${application} --list`,
@@ -106,7 +106,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     subject: ({ application, volume }) => `${application}/${volume}`,
     summary: ({ application, volume }) => say`The volume ${volume} of ${application} is lost`,
     description: ({ application, volume, node }) =>
-      say`the volume ${volume} of ${application} on ${node} is missing, was replaced, or no longer contains its database. No service will start on this volume, and its last snapshot is pinned`,
+      say`the volume ${volume} of ${application} on ${node} is missing, was replaced, or no longer contains its database. Services that use this volume will not start. The volume's last snapshot is pinned`,
     next: ({ application, volume }) => [
       "If the volume is on a separate disk, mount that disk. Otherwise run this in the application's directory",
       shell`muster restore ${application} --volume ${volume}`,

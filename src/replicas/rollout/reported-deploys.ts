@@ -168,7 +168,7 @@ function outcomeOf(progress: DeployProgress): string {
   if (end === 'failed' || end === 'stopped' || end === 'interrupted') return `${end}; ${howFar}`
   const how =
     end === undefined ? 'no longer reports' : end === 'agent-stopped' ? 'stopped' : 'was killed'
-  return `its agent ${how}; ${howFar}. The hosts will settle on one release automatically`
+  return `its agent ${how}; ${howFar}. The hosts will automatically end up on the same release`
 }
 
 function endOf({

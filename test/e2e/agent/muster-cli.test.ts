@@ -104,7 +104,7 @@ test('without an agent, commands name the log of the unit and the error in the c
   rmSync(directory, { recursive: true })
   expect([broken.status, absent.status]).toEqual([3, 3])
   expect(broken.stderr).toMatch(
-    /no agent is responding[^]*systemctl status muster, and journalctl -u muster\n/,
+    /no agent is responding[^]*"systemctl status muster" and "journalctl -u muster"\n/,
   )
   expect(broken.stderr).toContain('muster.yaml:1:9: unknown key "nme" in node; did you mean "name"?')
   expect(isNew.stderr).toMatch(/no muster\.yaml yet\. To set it up, .*muster init here\n$/)

@@ -147,7 +147,7 @@ test('a pool that gets another list keeps no server of the old one', { tags: 'sl
   })
   await untilServing(balancer, [2, 3, 4].map(address))
   await tier.exec('sed', '-i', 's/blue/green/', join(balancer.directory, 'muster.yaml'))
-  expect(await tier.ask(balancer, 'apply')).not.toContain('may have lost its data')
+  expect(await tier.ask(balancer, 'apply')).not.toContain('In case the list is incomplete')
   expect(await tier.ask(balancer, 'status').catch(String)).not.toContain('disappeared from')
   await untilServing(balancer, [address(5)])
 })

@@ -144,7 +144,7 @@ test('the proposed file serves a static site, and an API whose data stays on its
   const kept = readFileSync(path)
   const expectNoNewSecret = async () => {
     for (const file of [path, secrets]) rmSync(file, { force: true })
-    expect(await deploy(2, ...place)).toContain('may already have values for SHOP_SESSION_SECRET')
+    expect(await deploy(2, ...place)).toContain('if it already uses SHOP_SESSION_SECRET')
     expect(existsSync(secrets)).toBe(false)
   }
   await expectNoNewSecret()

@@ -124,7 +124,7 @@ class Ordering {
       return certificate
     throw new OrderError(
       'acme-bad-response',
-      'the certificate is damaged, too old, or for another domain',
+      'the issued certificate is unreadable, is already due for renewal, or is for a different domain',
     )
   }
 

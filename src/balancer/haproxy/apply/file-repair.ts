@@ -79,7 +79,7 @@ export class FileRepair {
         await this.#control.install(text)
         this.#log.error(
           { refused: lastRefusal },
-          'HAProxy is not running and could not start with its configuration file; replaced the file',
+          'HAProxy could not start with its configuration file, so Muster replaced the file',
         )
         return undefined
       } catch (failure) {

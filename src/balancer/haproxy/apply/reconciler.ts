@@ -107,7 +107,7 @@ const OLD_FILE_AT_RESTART =
 const OWN_SERVERS_UNKNOWN: HaproxyProblem = {
   code: 'BALANCER_BLIND',
   message:
-    "Muster cannot yet determine which servers in HAProxy it manages, so it won't change anything until this agent has joined the cluster",
+    "Muster won't change HAProxy until this agent has joined the cluster, because it cannot yet determine which of HAProxy's servers it manages",
 }
 const NO_PLACE_FOR_MEMBERS: HaproxyProblem = {
   code: 'BALANCER_NO_PLACE',

@@ -117,7 +117,7 @@ export function checkProtections(
 ): void {
   if (pool.mode === 'tcp')
     for (const key of protectionsOf(pool))
-      report([key], 'cannot be used in mode tcp, which does not parse HTTP requests')
+      report([key], 'cannot be used in TCP mode, which does not parse HTTP requests')
   if (pool.max_request_body !== null && pool.protocol === 'h2')
     report(
       ['max_request_body'],

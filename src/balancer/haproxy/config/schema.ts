@@ -462,7 +462,7 @@ export const BALANCER_KEYS = {
       .min(1)
       .default(8)
       .describe(
-        'The maximum number of long-lived old HAProxy processes. If there are more, the process with the fewest connections is stopped first.',
+        'How many old HAProxy processes may still be running more than two minutes after they were replaced. If there are more, the process with the fewest connections is stopped first.',
       ),
     max_age: orNull(duration).describe(
       'How long an old HAProxy process may keep running. Any connections that are still open after this time are closed. Default: no limit.',
@@ -666,9 +666,15 @@ function completeFrontend(
       `at most ${HOSTS_MAX} domains can get a certificate, including those in "domains". Use a wildcard such as *.example.org, which counts as one domain`,
     )
   if (redirects && tls === null)
-    report(['redirect_to_https'], 'this frontend has no "tls" to redirect to')
+    report(
+      ['redirect_to_https'],
+      'cannot redirect to HTTPS, because this frontend has no "tls" setting',
+    )
   if (redirects && bind.length === 0)
-    report(['redirect_to_https'], 'this frontend has no plain HTTP "bind" to redirect from')
+    report(
+      ['redirect_to_https'],
+      'has nothing to redirect, because this frontend has no "bind" address for plain HTTP',
+    )
   if (given.pool !== null) checkName('pool', ['pool'], given.pool, poolNames, report)
   for (const [index, route] of routes.entries()) {
     const isAnyHost = route.host.length === 0
@@ -686,9 +692,9 @@ function completeFrontend(
       report(['mode'], `is ${frontendMode}, but pool "${name}" has mode ${poolMode}`)
   }
   if (frontendMode === 'tcp') {
-    if (given.pool === null) report(['pool'], 'is required in mode tcp')
-    if (routes.length > 0) report(['routes'], 'mode tcp cannot route by host or path')
-    if (redirects) report(['redirect_to_https'], 'mode tcp cannot redirect')
+    if (given.pool === null) report(['pool'], 'is required in TCP mode')
+    if (routes.length > 0) report(['routes'], 'requests cannot be routed by host or path in TCP mode')
+    if (redirects) report(['redirect_to_https'], 'requests cannot be redirected in TCP mode')
   }
   const finalRoutes = routes.map(route => ({
     ...route,
@@ -723,7 +729,7 @@ function completePool(
   if (scale !== null && scale.min < scale.max && (scale.concurrency ?? max_connections) === null)
     report(
       ['scale'],
-      'needs "concurrency", because no Muster agent measures these replicas. Set it to the number of workers × threads in one replica, or to about 3 for an event loop',
+      'needs "concurrency", because Muster cannot measure the load on replicas that it does not run. Set it to the number of requests that one replica can handle at a time: workers × threads, or about 3 for an application with an event loop',
     )
   const orchestrators = orchestratorsIn(given.from)
   if (scale !== null && scale.command === undefined && orchestrators.length !== 1)
@@ -758,16 +764,16 @@ function completePool(
 /** Reports settings that need HTTP requests. In mode tcp HAProxy sees only connections. */
 function checkTcp(given: z.output<typeof pool>, report: ReportProblem): void {
   const { sticky, hold, retries, balance } = given
-  if (sticky !== null && sticky.source === undefined)
-    report(['sticky'], 'mode tcp only supports source')
-  if ((hold.time ?? 0) > 0) report(['hold'], 'mode tcp cannot queue requests')
+  if (sticky !== null && sticky.source === undefined) report(['sticky'], 'must be "source" in TCP mode')
+  if ((hold.time ?? 0) > 0) report(['hold'], 'requests cannot be queued in TCP mode')
   if (given.protocol !== 'h1')
-    report(['protocol'], 'has no effect in mode tcp, which forwards bytes unchanged')
-  if (given.error_page !== null) report(['error_page'], 'mode tcp cannot serve an error page')
-  if (given.reuse_unsafe) report(['reuse_unsafe'], 'mode tcp cannot reuse connections')
-  if (retries.unsafe) report(['retries', 'unsafe'], 'mode tcp can only retry connections, not requests')
+    report(['protocol'], 'has no effect in TCP mode, which forwards bytes unchanged')
+  if (given.error_page !== null) report(['error_page'], 'an error page cannot be served in TCP mode')
+  if (given.reuse_unsafe) report(['reuse_unsafe'], 'connections cannot be reused in TCP mode')
+  if (retries.unsafe)
+    report(['retries', 'unsafe'], 'in TCP mode, only connection attempts can be retried, not requests')
   if (/^(?:uri|url_param|hdr)/.test(balance))
-    report(['balance'], 'this algorithm needs HTTP requests, so it cannot be used in mode tcp')
+    report(['balance'], 'this algorithm needs HTTP requests, so it cannot be used in TCP mode')
 }
 
 function checkHealthCheck(

@@ -206,7 +206,7 @@ export async function reload(
     const now = await showProcesses(masterSocket, clock).catch(() => undefined)
     const { failedReloads = 0, workerPid } = now ?? {}
     if (failedReloads > before.failedReloads)
-      throw new ReloadFailedError('HAProxy could not load the new file')
+      throw new ReloadFailedError('HAProxy could not load the new configuration')
     const isNew = workerPid !== undefined && workerPid !== before.workerPid
     if (isNew && failedReloads === 0) return workerPid // a successful reload resets the number
     await sleep(clock, RELOAD_POLL_MS, signal)
@@ -232,7 +232,7 @@ async function sendReload(
     if (!response.includes('reload is still in progress') || clock.nowMs() >= deadlineMs) {
       const alerts = response.split('\n').filter(line => line.startsWith('[ALERT]'))
       throw new ReloadFailedError(
-        `HAProxy could not load the new file\n${alerts.join('\n').slice(0, 1_000)}`.trimEnd(),
+        `HAProxy could not load the new configuration\n${alerts.join('\n').slice(0, 1_000)}`.trimEnd(),
       )
     }
     await sleep(clock, RELOAD_POLL_MS, signal)

@@ -91,7 +91,7 @@ async function probeAt(site: string, ip: string, { mayWake, sites = [], signal: 
       (failure: unknown): End =>
         failure instanceof NoResponseError
           ? { outcome: failure.outcome, result: failure.message }
-          : { outcome: 'bad', result: 'it redirects with an invalid address or cookie' },
+          : { outcome: 'bad', result: 'it sent a redirect with an invalid URL or cookie' },
     ),
     mayWake || request(own, ip, '', signal).catch(() => undefined),
   ])

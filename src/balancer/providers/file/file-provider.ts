@@ -168,7 +168,7 @@ class FileProvider implements Provider {
   }
 
   #within<T>(timeoutMs: number, work: Promise<T>, signal: AbortSignal): Promise<T> {
-    const timeoutError = () => new Error('its disk is not responding')
+    const timeoutError = () => new Error('the disk that contains it is not responding')
     return withTimeout(work, { clock: this.#context.clock, timeoutMs, signal, timeoutError })
   }
 }

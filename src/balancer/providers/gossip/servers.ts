@@ -95,7 +95,7 @@ export class ServerView {
       if (!hasRoom && mayHaveServers(member))
         this.#reportInvalid(
           member,
-          'other members have already reached the limit on the number of servers',
+          'the limit on the number of servers, in total or per IP address, has been reached',
         )
       const own = this.#serversOfMember(member, hasRoom ? this.#readTags(member) : [])
       // Its withdrawn servers are listed once. Otherwise each invented member would keep 64 of them.

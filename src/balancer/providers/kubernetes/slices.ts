@@ -138,7 +138,7 @@ function portNameOf(
     tcp.map(({ name, port }) => (name ? `${port} (${quoteLine(name)})` : `${port}`)),
   )
   const problem =
-    wanted === undefined ? `it has the ports ${names}` : `it has no port ${wanted}, only ${names}`
+    wanted === undefined ? `it has several ports: ${names}` : `it has no port ${wanted}, only ${names}`
   throw new Error(`${problem}; choose one with from.kubernetes.port`)
 }
 

@@ -77,7 +77,7 @@ function addressOf(task: Task, node: Node | undefined, context: TaskContext) {
   if (shared !== undefined) return { host: shared.ip, port }
   const others = joinNames([...new Set(published.map(({ TargetPort }) => String(TargetPort)))].sort())
   if (others !== '')
-    return `publishes ${others} of its container, but not the pool's port ${port}; set the pool's port to a container port that is published`
+    return `does not publish the pool's port ${port}, only ${others}; set the pool's port to one of the published container ports`
   return `is unreachable: publish port ${port} with mode=host, or put the load balancer on one of its networks (${listed}) and name that network in from.swarm.network`
 }
 

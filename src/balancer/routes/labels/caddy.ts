@@ -47,7 +47,7 @@ export function readCaddy(container: ContainerFacts): ParsedLabels {
   for (const site of new Set(own().map(label => OF_CADDY.exec(label)?.[0] ?? ''))) {
     const addresses = listOf(given.take(site) ?? '')
     const hosts = addresses.flatMap(address => ADDRESS.exec(address)?.[1] ?? []).map(host => ({ host }))
-    if (addresses.length === 0) refuse(site, 'is required, with a domain such as www.example.org')
+    if (addresses.length === 0) refuse(site, 'must be set to a domain such as www.example.org')
     else if (hosts.length < addresses.length)
       refuse(site, 'must contain domains such as www.example.org, without a path or a port')
     // No other site may get these names. The first version of caddy-docker-proxy has them in `caddy.address`.
@@ -60,7 +60,7 @@ export function readCaddy(container: ContainerFacts): ParsedLabels {
     const port = upstreams === undefined ? undefined : toNumber(portText ?? '80', 1, 65535)
     const isGuess = portText === undefined && container.isOnHostNetwork === true
     if (port === undefined)
-      refuse(label, 'is required, and only {{upstreams PORT}} is supported as its value')
+      refuse(label, 'must be set to "{{upstreams PORT}}"; no other value is supported')
     else if (isGuess) refuse(label, `a port ${whyPortIsNeeded(container)}`)
     const pool = port === undefined || isGuess || hosts.length === 0 ? undefined : poolNameFor(hosts)
     if (pool !== undefined && port !== undefined) servers.push({ pool, port, settings: {} })

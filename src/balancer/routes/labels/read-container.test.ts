@@ -142,7 +142,7 @@ test('the words about many labels fit into a note', () => {
 test.each([
   [{ VIRTUAL_HOST: 'a.org:9000' }, /^VIRTUAL_HOST: must contain domains .* not a.org:9000$/],
   [{ 'caddy.email': 'ann@a.org' }, /^caddy.email: has no effect without a site/],
-  [{ 'caddy.reverse_proxy': '{{upstreams 81}}' }, /^caddy: is required/],
+  [{ 'caddy.reverse_proxy': '{{upstreams 81}}' }, /^caddy: must be set/],
   [
     { 'traefik.enable': 'true', [`${router}.middlewares`]: 'zip@docker' },
     /zip@docker is not supported: this container's labels do not define it/,

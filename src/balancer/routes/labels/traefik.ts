@@ -38,7 +38,7 @@ const HARMLESS_MIDDLEWARE =
 const PATH_MIDDLEWARE = /^(?:addprefix|(?:stripprefix|replacepath)(?:regex)?)$/
 
 const NOT_ENABLED =
-  'is missing, so Traefik may have kept this container private. Add traefik.enable=true. ' +
+  'is missing, so Traefik may have kept this container private. Add traefik.enable=true to make it public. ' +
   "If Traefik ran without exposedByDefault=false, set docker.exposed_by_default: true in the agent's configuration on this host"
 
 const OF_VERSION_1 =

@@ -507,7 +507,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     const isStuck = this.#ofKeepalived().some(({ watchdog }) => watchdog.isKeepalivedStuck(nowMs))
     if (isStuck || (isFrozen && this.#host.wasFrozen)) {
       this.#noteFailure(
-        `it ${isFrozen ? 'was frozen' : 'did not do what it reported'}, so it has been replaced`,
+        `it ${isFrozen ? 'was frozen' : 'reported a state that did not match the addresses on the network interface'}, so Muster restarted it`,
       )
       this.#keepalived.kill()
     }

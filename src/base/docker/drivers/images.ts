@@ -44,7 +44,9 @@ export async function pullImage(
   }
   if (problem === undefined) return
   const advice =
-    credentials === undefined ? '' : `. If the login has expired: ${shell`docker login ${registry}`}`
+    credentials === undefined
+      ? ''
+      : `. If your registry login has expired, run: ${shell`docker login ${registry}`}`
   throw new EngineError(500, `cannot pull the image ${image}: ${problem}${advice}`)
 }
 

@@ -162,7 +162,8 @@ const NETWORK_PROBLEMS: Readonly<Record<string, string>> = {
 /** Describes a socket error, such as `refuses the connection`. The caller puts the address before it. */
 export function networkProblem(failure: unknown): string {
   const { code = '' } = failure as NodeJS.ErrnoException
-  if (code.startsWith('HPE_')) return 'did not send an HTTP response; it may need https://'
+  if (code.startsWith('HPE_'))
+    return 'did not send an HTTP response; try an address that starts with https://'
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
     return `has a certificate for a different name (see server_name): ${quoteLine(messageOf(failure))}`
   if (/SELF_SIGNED|UNABLE_TO_(VERIFY|GET_ISSUER)/.test(code))

@@ -44,7 +44,10 @@ export async function apiRequest<E extends EndpointFor<'socket'>>(
 ): Promise<ResponseOf<E>> {
   const { method, path, body } = toRawRequest(endpoint, given)
   if (path.length > PATH_BYTES_MAX) {
-    throw new ApiResponseError(414, 'the parameters are too long for the agent; nothing was sent')
+    throw new ApiResponseError(
+      414,
+      'the request was not sent to the agent, because its parameters are too long',
+    )
   }
   const timeout = SLOW_ENDPOINTS.includes(endpoint) ? SLOW_MS_MAX : RESPONSE_MS_MAX
   const options = { socketPath, method, path, agent: false, timeout, signal }

@@ -44,7 +44,12 @@ export class Streams implements AsyncDisposable {
     if (this.#isEnding) return sendError(response, 503, 'the agent is shutting down')
     if (this.#open.size >= STREAMS_MAX) return sendError(response, 429, TOO_MANY)
     // A request that waits behind another one gets no `close` event if the client goes away.
-    if (response.socket === null) return sendError(response, 400, 'a stream needs its own connection')
+    if (response.socket === null)
+      return sendError(
+        response,
+        400,
+        'an event stream cannot be requested while another request is pending on the same connection',
+      )
     // The client may have gone while the handler ran.
     if (!response.destroyed) this.#follow(answer.body as Events, response, isAllowed)
   }

@@ -19,7 +19,7 @@ export const AddressBalancer = z
     connections: integer
       .optional()
       .describe(
-        "The number of connections that remain from when the load balancer was active. Absent if they haven't been counted yet.",
+        "The number of connections that were opened while the load balancer was active and are still open. Absent if they haven't been counted yet.",
       ),
     oldestMs: number
       .optional()

@@ -28,13 +28,13 @@ export const Alert = z
       pools: texts,
       applications: texts,
     }),
-    summary: text.describe('For example `web keeps crashing on web-2`.'),
+    summary: text.describe('A short description of the alert, such as `web keeps crashing on web-2`.'),
     description: text,
     errorLine: text.optional().describe("The line from a service's log that explains why it crashed."),
     next: z
       .object({ advice: text, command: text.optional() })
       .describe(
-        'What to do next. Advice that comes from another agent is quoted, and has no `command`.',
+        'What to do next. If the advice comes from another agent, it is enclosed in quotation marks and `command` is absent.',
       ),
     sinceMs: number
       .optional()
@@ -89,7 +89,7 @@ export const Summary = z
     headline: text.describe("The request count and the alert's summary, as text."),
     count: SummaryCount.optional().describe('Absent if the summary describes a time in the past.'),
     alert: Alert.optional().describe(
-      'The most severe alert that is firing, or the alert that causes it. Absent if the status is `ok`.',
+      'The most severe firing alert or, if it was caused by another alert, that other alert. Absent if the status is `ok`.',
     ),
   })
   .describe('The overall status, with a request count and the most important alert.')

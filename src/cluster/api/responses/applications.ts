@@ -17,7 +17,7 @@ export const ApplicationDeploy = z.object({
     .describe('True if the deploy is a rollback, which leaves the databases unchanged.'),
   databases: text
     .optional()
-    .describe('The release whose databases are running after a restore or an upgrade.'),
+    .describe('After a restore or an upgrade, the release that defines the running databases.'),
   isLeft: boolean.optional().describe('True if this release was rolled back.'),
 })
 export type ApplicationDeploy = Infer<typeof ApplicationDeploy>
@@ -61,7 +61,7 @@ export const ReportDeploy = ApplicationDeploy.omit({ isLeft: true })
     buildLines: texts
       .optional()
       .describe(
-        "The last lines of output from a running or failed build. A deploy with such a build has no release. The list is empty in the dashboard's report.",
+        "The last lines of build output, if the build is still running or failed. In both cases, the deploy has no release. The list is empty in the dashboard's report.",
       ),
   })
   .describe('A deploy and its outcome.')
@@ -79,7 +79,7 @@ export const ReportApplication = z
     ),
     newer: ReportDeploy.optional().describe('The most recent deploy, if it is not the active one.'),
   })
-  .describe('An application that `muster deploy` deployed to this load balancer.')
+  .describe('An application that was deployed to this load balancer with `muster deploy`.')
 export type ReportApplication = Infer<typeof ReportApplication>
 
 export const ReportReplica = z.object({
@@ -87,7 +87,7 @@ export const ReportReplica = z.object({
   state: text.describe(
     "The state of the replica's service, such as `ready` or `backoff`. It is `out`, `drained` or `draining` if the replica is ready but out of rotation, and `unknown` if its host doesn't answer.",
   ),
-  note: text.describe('The reason for the state, which may be empty.'),
+  note: text.describe('Why the replica is in this state. May be empty.'),
 })
 export type ReportReplica = Infer<typeof ReportReplica>
 

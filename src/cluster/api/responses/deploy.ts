@@ -23,7 +23,7 @@ export const RestartBegun = z.object({
   stopsFirst: boolean
     .optional()
     .describe(
-      'True if the service has `scale`, but its old replica must stop before the new one can start.',
+      'True if the old replica must stop before the new one can start. Only applies to services with `scale`.',
     ),
 })
 export type RestartBegun = Infer<typeof RestartBegun>

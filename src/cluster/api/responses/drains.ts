@@ -38,7 +38,7 @@ export const DrainReport = z
       .optional()
       .describe("When the operator's command will stop waiting for the drain to finish."),
     forced: boolean.describe(
-      'True if the drain used `--force`, so that the server stays drained even if too few servers are left.',
+      'True if the drain was started with `--force`, which keeps the server drained even if too few servers are left.',
     ),
     takenBack: boolean.describe('True if the drain was undone.'),
     sessions: integer.describe(
@@ -78,7 +78,7 @@ export const DrainList = UndoneDrains.extend({
     .literal(true)
     .optional()
     .describe(
-      'True if the list is incomplete. To find a drain that is missing, pass the `server` parameter.',
+      'True if the list is incomplete. To look up a drain that is not listed, pass the `server` parameter.',
     ),
   answered: texts.describe('The load balancers that listed their drains.'),
 })

@@ -52,7 +52,7 @@ export const ReceiptRecord = record('receipt', {
   part: integer
     .optional()
     .describe(
-      'If the changes are split over several records, the position of this record, from 1 to `parts`.',
+      'The position of this record, from 1 to `parts`, when the changes are split across several records.',
     ),
   parts: integer.optional(),
 }).describe('HAProxy was changed.')
@@ -99,7 +99,7 @@ export const OutlierRecord = record('outlier', {
   pool: text,
   server: text.optional(),
   why: z.record(text, z.unknown()).optional().describe('The values that appear in `what`, by name.'),
-}).describe('Outlier detection found a problem, or such a problem was resolved.')
+}).describe('Outlier detection found a problem, or a problem that it found earlier was resolved.')
 
 export const CheckRecord = record('check', {
   pool: text,

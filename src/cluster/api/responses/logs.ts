@@ -21,7 +21,7 @@ export type RequestReport = Infer<typeof RequestReport>
 
 export const LogLineReport = z.object({
   at: isoTime.describe(
-    'When the agent saw the line. Lines that were written while no agent was running get the time of the last line that an agent saw.',
+    'When the agent read the line. Lines written while the agent was down reuse the timestamp of the last line that it read.',
   ),
   service: text,
   line: text,

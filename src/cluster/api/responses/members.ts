@@ -26,7 +26,7 @@ export const HostRow = z.object({
       "The host's version of Muster. Absent if the version is unknown, in which case `note` explains why.",
     ),
   servers: integer.describe(
-    'The number of servers that the host has in all pools of this load balancer.',
+    'The number of servers on the host, across all pools on this load balancer.',
   ),
   ready: integer.describe("The number of the host's servers that are in rotation."),
   note: text.describe('A short note, such as `plain Serf, without Muster`. It may be empty.'),

@@ -26,7 +26,7 @@ export type SettingReport = Infer<typeof SettingReport>
 export const PlanReport = z
   .object({
     id: text.describe(
-      'The ID of the plan. If you pass it to `apply`, the request fails if the plan is out of date. Empty if the host is not a load balancer.',
+      'The ID of the plan. Pass it to `apply` to make the request fail if the plan is out of date. Empty if the host is not a load balancer.',
     ),
     method: z
       .enum(['nothing', 'runtime', 'reload', 'file'])

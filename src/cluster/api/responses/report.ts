@@ -78,7 +78,7 @@ export const ReportRefusal = z
     code: text.describe('The reason for the refusal, such as `host-not-listed`.'),
     sentence: text.describe('The explanation that `muster why` gives.'),
   })
-  .describe('Routes that a container claims, but that have no pool on this load balancer.')
+  .describe('Routes that a container claims, but that this load balancer does not serve.')
 export type ReportRefusal = Infer<typeof ReportRefusal>
 
 export const ReportServer = z.object({
@@ -166,7 +166,7 @@ export type ReportRoute = Infer<typeof ReportRoute>
 
 export const ReportAction = z.object({
   label: text.describe('The text of the button.'),
-  command: text.optional().describe('The equivalent command for the button, if there is one.'),
+  command: text.optional().describe('The command that does the same as the button, if there is one.'),
   method: z.enum(['POST', 'DELETE']),
   path: text.describe(
     'The path of the request, including its parameters, such as `/v1/drain?server=api-2`.',
@@ -241,7 +241,7 @@ export const HealthReport = z
       .array(SinkReport)
       .optional()
       .describe(
-        'The log sinks of all hosts, if `log.ship` is also set on this load balancer. Absent in historical reports.',
+        'The log sinks of all hosts. Requires `log.ship` to be set on this load balancer too. Absent in historical reports.',
       ),
     providers: z
       .array(ReportProvider)
@@ -366,7 +366,9 @@ export const ApplicationStatus = ReportApplication.extend({
   services: z.array(ReportService),
   asleep: texts
     .optional()
-    .describe('The `domains` that are scaled to zero, so that a request would start a replica.'),
+    .describe(
+      'The entries in `domains` whose service is scaled to zero. A request to one of them starts a replica.',
+    ),
   usage: z.array(HostUsage).optional(),
   backups: z.array(VolumeReport).optional(),
   deploys: z.array(ReportDeploy).describe('Up to 10 deploys, newest first.'),

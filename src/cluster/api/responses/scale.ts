@@ -39,7 +39,7 @@ export const ScaleList = z.object({
   scale: z.array(
     ScaleReport.extend({
       why: Why.describe('The machine-readable reason for the number of desired replicas.'),
-      isBlocked: boolean.describe('True if replicas are missing, and no host can start one.'),
+      isBlocked: boolean.describe('True if more replicas are needed, but no host can start one.'),
       alerts: z.array(text),
     }),
   ),

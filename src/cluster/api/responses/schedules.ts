@@ -11,7 +11,9 @@ export const RunReport = z
     startMs: time,
     endMs: time
       .optional()
-      .describe('When the run ended. Absent while it is still running, or if no agent saw it end.'),
+      .describe(
+        'When the run ended. Absent while it is still running, or if its end was not recorded.',
+      ),
     exitStatus: integer.min(0).max(255).optional(),
     result: text
       .max(200)
@@ -19,7 +21,7 @@ export const RunReport = z
       .describe("How the run failed. This never includes the job's output."),
     successMs: time
       .optional()
-      .describe('When the last successful run ended, counting this run and earlier ones.'),
+      .describe('When the most recent successful run ended. That may be this run or an earlier one.'),
   })
   .describe('One run of a scheduled job.')
 export type RunReport = Infer<typeof RunReport>

@@ -8,7 +8,7 @@ export const SinkReport = z
     target: text
       .optional()
       .describe(
-        "The sink's URL without its query string, or its path. Only present for this host's sinks.",
+        "The sink's file path, or its URL without the query string. Only present for this host's sinks.",
       ),
     behindBytes: integer.describe(
       "The number of bytes in the host's logs that the sink hasn't acknowledged yet.",
@@ -37,5 +37,5 @@ export const SinkReport = z
     needsLook: boolean.describe('True if `muster doctor` warns about this sink.'),
     note: text.describe("A description of the sink's state."),
   })
-  .describe("One log sink on one host. The counters start when the host's agent starts.")
+  .describe("One log sink on one host. The counters are reset when the host's agent restarts.")
 export type SinkReport = Infer<typeof SinkReport>

@@ -39,7 +39,7 @@ export const ServerReport = z.object({
       list: text
         .optional()
         .describe(
-          "For a server that doesn't belong to a member, the source in which the provider found it, such as a file.",
+          "Where the provider found the server, such as a file. Only present if the server doesn't run on a cluster member.",
         ),
     })
     .optional()
@@ -91,11 +91,11 @@ export const BalancerReport = z.object({
   detections: texts
     .optional()
     .describe(
-      'Descriptions of the problems that outlier detection currently sees, such as a flapping server.',
+      'Descriptions of the current problems found by outlier detection, such as a flapping server.',
     ),
   drifts: texts
     .optional()
-    .describe('Descriptions of changes that someone else made to HAProxy, oldest first.'),
+    .describe('Descriptions of changes that were made to HAProxy outside of Muster, oldest first.'),
   lacksAccessLog: boolean
     .optional()
     .describe(

@@ -43,6 +43,6 @@ export const WhyReport = z.object({
   silent: texts.describe("The nodes that didn't answer."),
   needsKey: boolean
     .optional()
-    .describe('True if other nodes were not asked, because the cluster has no key.'),
+    .describe('True if other nodes were not queried, because no cluster key is configured.'),
 })
 export type WhyReport = Infer<typeof WhyReport>

@@ -91,7 +91,9 @@ function assertUnused(volume: StoredVolume, { stateDir, application, volumes }: 
   if (complete.length > 0 && running === undefined)
     throw new UsageError('the running release cannot be read, so nothing was deleted. Deploy first')
   if (volumes.readRecords().commit !== undefined)
-    throw new UsageError('a deploy or a restore has not finished, so nothing was deleted. Deploy first')
+    throw new UsageError(
+      'a deploy or a restore is still running or was interrupted, so nothing was deleted. Wait for it to finish or, if it was interrupted, deploy again',
+    )
   for (const release of [
     running,
     ...offers.map(offer => readRelease(stateDir, application, offer.release)),

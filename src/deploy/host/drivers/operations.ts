@@ -291,7 +291,7 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
       if (moving > 0 && moving !== shown) {
         shown = moving
         onLine(
-          `the new release is live, and the old one is finishing ${describeTransfers(moving)}. Ctrl-C only stops this command from waiting`,
+          `the new release is live, and the old one is finishing ${describeTransfers(moving)}. Press Ctrl-C to stop waiting; the deploy is not affected`,
         )
       }
       await sleep(systemClock, TRANSFERS_POLL_MS, signal)
@@ -480,7 +480,7 @@ async function keepIfRemoved(context: OperationContext): Promise<void> {
   if (last?.release !== EMPTY_RELEASE) return
   const warn = (failure: unknown) =>
     onLine(
-      `warning: DO NOT PRUNE Docker's containers or volumes here until you have repeated the removal, because the application's data may not have been copied yet: ${messageOf(failure)}`,
+      `warning: DO NOT PRUNE Docker's containers or volumes on this host until you have run this command again. The application's data may not have been copied out of them yet: ${messageOf(failure)}`,
     )
   const wait = { pauseMs: 200, timeoutMs: 2 * AGENT_WAIT_MS, signal }
   if (!(await poll(() => isStopped(context, stateDir), wait)))

@@ -85,7 +85,7 @@ async function moveVisitorsAway(node: string, { socket, signal, onLine }: Contex
 function readConfig(): Document {
   if (!existsSync(CONFIG_FILE))
     throw new Error(
-      `the agent does not use ${CONFIG_FILE}. Change the "balancer" section and cluster.balancer_key in the configuration file that it does use, then run: muster handover`,
+      `the agent does not use ${CONFIG_FILE}. Change the "balancer" section and cluster.balancer_key in the configuration file that the agent was started with, then run: muster handover`,
     )
   return parseDocument(readFileSync(CONFIG_FILE, 'utf8'))
 }

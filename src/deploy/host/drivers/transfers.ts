@@ -117,7 +117,7 @@ export class Transfers {
   }
 
   async read(): Promise<Piece> {
-    if (this.#reading === undefined) throw new Error('the connection was lost in the meantime')
+    if (this.#reading === undefined) throw new Error('the connection was lost during the transfer')
     return (await this.#reading.pieces.next()).value ?? LAST_PIECE
   }
 
@@ -134,7 +134,7 @@ export class Transfers {
 
   /** Resolves when the piece is consumed. After the last piece, it resolves when the archive is staged. */
   async write({ payload }: Piece): Promise<void> {
-    if (this.#writing === undefined) throw new Error('the connection was lost in the meantime')
+    if (this.#writing === undefined) throw new Error('the connection was lost during the transfer')
     const { stream, staged } = this.#writing
     const data = payload && (await fromPiece(payload))
     const consumed = new Promise<void>(resolve =>
@@ -235,7 +235,7 @@ export class Transfers {
     const { repository } = this.#stores
     mkdirSync(repository.paths.folder, { recursive: true, mode: 0o700 })
     this.#lock ??= await repository.lock()
-    if (this.#lock === undefined) onLine('waiting for a backup or a restore that is running here')
+    if (this.#lock === undefined) onLine('waiting for a backup or a restore on this host to finish')
     this.#lock ??= await repository.takeLock(signal)
     signal.throwIfAborted()
   }

@@ -230,7 +230,7 @@ async function saveData(place: DataPlace, saved: Saved, { onLine }: Leaving): Pr
     .map(path => printable(path || '.'))
     .join(', ')}${paths.length > 5 ? ', and more' : ''}`
   const command = shell`muster volumes export ${snapshot.volume} DIRECTORY --snapshot ${shortIdOf(snapshot)}`
-  onLine(`set aside ${names}. To get these files: ${command}`)
+  onLine(`set aside ${names}. To retrieve these files, run: ${command}`)
 }
 
 /** These files are probably worthless, so a failure keeps neither the layer nor the container. */

@@ -225,7 +225,7 @@ export class StreamMessageDecoder {
       return { type, body: bytesAt(message, end, length) }
     }
     if (type !== 'pushPull')
-      throw new CodecError(`a stream cannot have this type of message (${message[0] ?? 'none'})`)
+      throw new CodecError(`this message type is not allowed in a stream (${message[0] ?? 'none'})`)
     this.#header ??= this.#decodeNext(pushPullHeader, message)
     const { join, nodeCount, userStateBytes } = this.#header
     checkLimit('the count of members', nodeCount, NODES_MAX)

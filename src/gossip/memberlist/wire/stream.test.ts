@@ -78,9 +78,9 @@ test('a peer with another key is told the reason, which it can show to its user'
 
 test('invalid compression is answered with the reason; an unknown message type gets no response', () => {
   expect(responseTo(encodeMsgpack({ Algo: 0, Buf: Uint8Array.of(0) }, 'old', 9))).toBe('unexpected EOF')
-  expect(responseTo(compress(new Uint8Array(0)))).toBe('the compressed data has no message')
+  expect(responseTo(compress(new Uint8Array(0)))).toBe('the message is empty after decompression')
   expect(() => new StreamReader().push(Uint8Array.of(99))).toThrow(
-    'a stream cannot have this type of message (99)',
+    'this message type is not allowed in a stream (99)',
   )
 })
 

@@ -161,7 +161,7 @@ export class StreamReader {
 function decompressMessage(message: Uint8Array): Uint8Array {
   return refuseInvalid(() => {
     const plain = decompress(message, DECOMPRESSED_BYTES_MAX)
-    if (plain.length === 0) throw new CodecError('the compressed data has no message')
+    if (plain.length === 0) throw new CodecError('the message is empty after decompression')
     return plain
   })
 }

@@ -209,7 +209,7 @@ export class Queries {
   forward(relay: Relay): SerfEffect[] {
     const to = addressOf(relay.destAddr.ip, relay.destAddr.port)
     if (to === undefined || relay.inner.length === 0)
-      return [warning('ignored a relay message without an address or a message')]
+      return [warning('ignored a relay message with an invalid address or an empty payload')]
     return [{ kind: 'send', to, node: relay.destName, body: relay.inner.slice() }]
   }
 

@@ -72,7 +72,7 @@ export class Records {
 
   /** Returns a `gap` record without a size, which reports that lines before `offset` may be missing. */
   ofUnknownGap(offset: number, atMs: number): LogRecord {
-    const text = `the log ${this.#log} was emptied or shortened; lines that were not shipped by then are lost`
+    const text = `the log ${this.#log} was emptied or truncated; any lines that had not been shipped yet are lost`
     return this.#gap(`gap-${offset}`, offset, atMs, text)
   }
 

@@ -53,7 +53,8 @@ const CLEANUP_MS = 3_600_000
 /** The pause between two looks at the listening sockets. One look serves all services. */
 const PORT_CHECK_MS = 2_000
 const PULL_RETRY_MS = 5_000
-const NO_IMAGE = 'the old instance keeps running, because there is no image for a new one; trying again'
+const NO_IMAGE =
+  'the image for the new instance is not available, so the old instance keeps running; trying again'
 /** Maximum wait for the containers that an earlier agent has started. */
 const ENGINE_MS_MAX = 5_000
 /**

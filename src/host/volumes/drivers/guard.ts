@@ -57,7 +57,7 @@ export class VolumeGuard {
         continue
       if (tried.name === wanted.name && (await readImageId(this.#docker, tried.id))) return tried.id
       throw new Error(
-        `the data in the volume ${volume} was written by a different image than the one that ${wanted.name} now refers to. Run muster deploy, which shows how to try this image on a copy first`,
+        `${wanted.name} is not the image that wrote the data in the volume ${volume}. Run muster deploy to see how to test the new image on a copy of the data first`,
       )
     }
     return wanted.id

@@ -198,7 +198,7 @@ async function startServer(
     const lines: string[] = []
     const onLine = (line: string) => lines.push(line)
     await run(['docker', `--host=unix://${socket}`, 'logs', '--tail=8', id], { onLine })
-    throw new ProgramError(`${server.image} failed to start on that data:`, null, lines)
+    throw new ProgramError(`${server.image} failed to start with the supplied data:`, null, lines)
   } catch (failure) {
     await removePrivateServers(volumes)
     throw failure

@@ -126,7 +126,7 @@ async function killAndRecover(scenario: Scenario, killAfter: number, isFinal: bo
 
   const wasPending = volumes.readRecords().commit !== undefined
   for (const name of names)
-    if (wasPending) await expect(volumes.open(name), where).rejects.toThrow('are being replaced')
+    if (wasPending) await expect(volumes.open(name), where).rejects.toThrow('was interrupted')
     else await volumes.open(name)
   const wasSettled = steps.some(step => /^settle: rename .*records\.json/.test(step))
   const isNew = wasPending ? isFinal : wasSettled && scenario.isFinal

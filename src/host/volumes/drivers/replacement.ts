@@ -161,7 +161,9 @@ export class Replacement {
     const path = this.findStaged(volume)
     if (path === undefined) return { next: { ...record, images: [...images] } }
     if ((await this.#findReplaceable(volume)) !== path)
-      throw new Error(`the volume ${volume} has moved`)
+      throw new Error(
+        `the directory of the volume ${volume} changed while its new contents were being prepared`,
+      )
     const { files, dump } = this.#stagedAt(volume, path)
     if (existsSync(dump) && !(await hasFiles(files)))
       throw new Error(

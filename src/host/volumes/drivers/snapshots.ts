@@ -83,7 +83,7 @@ export class DirectorySnapshots {
     const described = readSnapshot(path)
     if (described === undefined)
       throw new Error(
-        `${path} contains data, but no description of the snapshot. Move the directory elsewhere`,
+        `${path} contains snapshot data, but its metadata is missing or unreadable. Move the directory elsewhere`,
       )
     const bytes = await measure(files)
     const snapshot = { ...described, bytes: Number.isFinite(bytes) ? bytes : 0 }

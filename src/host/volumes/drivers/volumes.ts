@@ -161,7 +161,9 @@ export class Volumes {
    */
   async open(name: string): Promise<VolumeState> {
     if (this.readRecords().commit?.volumes.some(({ next }) => next.name === name))
-      throw new Error(`the contents of the volume ${name} are being replaced. Run muster deploy`)
+      throw new Error(
+        `Muster was interrupted while replacing the data in the volume ${name}. Run muster deploy`,
+      )
     const state = await this.inspect(name)
     if (state.isLost) throw new VolumeLostError(name)
     if (state.record !== undefined) return state

@@ -132,7 +132,7 @@ function LiveParts({ server, pool }: Subject) {
       ? 'This server is listed directly in the HAProxy template, so Muster cannot drain or restart it'
       : (server.unreachable ??
         error ??
-        (host && !supervised ? 'this server is not run by its agent' : undefined))
+        (host && !supervised ? 'Muster did not start this server' : undefined))
   return (
     <>
       {server.member !== undefined && (server.address !== undefined || !server.container) && (

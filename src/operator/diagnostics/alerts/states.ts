@@ -122,7 +122,7 @@ function serviceState(about: CaseWith<'service'>): string | undefined {
   if (state !== 'ready') return endedText(about)
   const since = say`for ${age(stateAgeMs)}${ifKnown` (pid ${service.pid})`}`
   if (pool === undefined) return say`${name} has been running ${since}; it does not serve a pool`
-  const unconfirmed = ifKnown`; no load balancer (${facts.cluster.balancers}) has confirmed that it has this server`
+  const unconfirmed = ifKnown`; no load balancer (${facts.cluster.balancers}) has confirmed adding this server`
   return say`${name} has been ready ${since} and is announced for pool ${pool}${unconfirmed}`
 }
 

@@ -205,8 +205,9 @@ function whyUnreachable(
   canAskOthers: boolean,
 ): string | undefined {
   if (labeled !== undefined && member === undefined)
-    return `Muster did not start this container. Use Docker on ${labeled.container.host}.`
-  if (server?.source?.list !== undefined) return `It has no agent. It comes from ${server.source.list}.`
+    return `Muster did not start this container. Manage it with Docker on ${labeled.container.host}.`
+  if (server?.source?.list !== undefined)
+    return `This server has no agent. It is listed in ${server.source.list}.`
   if (member?.status !== 'alive') return 'Its agent is not responding.'
   if (member.endpoints.some(({ state }) => state === 'plain'))
     return 'It is a plain Serf member, without Muster.'

@@ -10,7 +10,7 @@ export function lackText(lack: MetricsLack, balancers: readonly string[]): strin
     'log-off': `Response times and paths are not available from ${names}, because balancer.access_log is false.`,
     'log-unknown': `Response times and paths are not available from ${names}, because the template does not write Muster's access log. See docs/reference/logs.md for the lines to add.`,
     sampled: `Response times and paths on ${names} come from a sample, because the agent could not read all of the access log. The total counts of requests and failures are exact.`,
-    unsaved: `The metrics cannot be saved on ${names}, so new ones are lost. Is the disk full?`,
+    unsaved: `Metrics cannot be saved on ${names}, so new data is being lost. Check whether the disk is full.`,
   }[lack]
 }
 

@@ -168,7 +168,7 @@ function notFoundMessage(
       .map(({ port }) => (port === undefined ? node : `${node}:${port}`)),
   )
   if (servers.length > 0)
-    return `${quote(searchTerm)} runs on other hosts; ask about ${servers.slice(0, HINTS_MAX).join(' or ')}`
+    return `${quote(searchTerm)} runs on other hosts; run this command again with ${servers.slice(0, HINTS_MAX).join(' or ')}`
   const untold = raised()
     .filter(
       alert =>
@@ -179,7 +179,7 @@ function notFoundMessage(
     )
     .find(alert => alert.code !== 'cannot-ask' || alert.purpose === 'record')
   if (untold !== undefined)
-    return `${quote(searchTerm)} is not known here, but it could be a new container: ${toSentence(untold)}`
+    return `${quote(searchTerm)} was not found, but it could be a new container: ${toSentence(untold)}`
   const pools = balancer?.status().pools ?? []
   const all = [
     ...serf.members(),

@@ -293,7 +293,7 @@ function remarksOnMembers(backend: Backend, below: CfgLine, getsCheck: boolean):
   )
   const advices = [
     areMembersBackups(backend) &&
-      'Members join as backup servers, because this backend has at most one active server. To let them share its requests, remove "backup" from their line in the template.',
+      'Members join as backup servers, because this backend currently lists at most one active server. To balance requests across the members too, remove "backup" from their line in the template.',
     getsCheck &&
       'This server has no "check" option, but Muster adds one for members so that a dead member gets no requests.',
     differing.length > 0 &&
@@ -333,7 +333,7 @@ function differingKeywords(servers: readonly Server[]): string[] {
 const UNKNOWN_OPTION =
   'Muster does not recognize an option of this server, so it cannot tell whether members need it. Check the line for members in the template.'
 const HOST_NAME =
-  "This address is not an IP address. If you install an agent on that host, give it the server's name (node.name). Otherwise the host is listed twice."
+  "This server's address is a host name. If you install an agent on that host, set node.name to this server's name, or the host will be listed twice."
 
 function remarksOnServer({ line, host, own }: Server): Remark[] {
   const unknown = own.find(({ inheritance }) => inheritance === undefined)?.keyword

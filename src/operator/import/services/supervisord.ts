@@ -213,7 +213,7 @@ function environmentFor(
     const value = isGiven ? given[name] : usualValueOf(name, starter() ?? 'root', host)
     if (value === undefined) continue
     values.set(`ENV_${name}`, value)
-    const advice = `Muster replaces ${found} with ${value}. supervisord inherited that environment variable from whoever started it. If it had a different value, use that value instead`
+    const advice = `Muster replaces ${found} with ${value}, which is a guess. If the variable had a different value in supervisord's environment, use that value instead`
     if (isGiven) account.secrets.push(value)
     else account.name(line, 'behaviour', advice)
   }
@@ -275,7 +275,7 @@ function processesOf(
     account.name(
       autostart,
       'none',
-      `The program ${names.program_name} is left out, because Muster would start it automatically. Keep starting it manually`,
+      `The program ${names.program_name} is left out, because it has autostart turned off and Muster would start it automatically. Continue to start it manually`,
     )
     return []
   }

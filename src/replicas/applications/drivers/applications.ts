@@ -258,7 +258,8 @@ export class Applications {
   /** Returns an offered deploy. @throws NotFoundError */
   offerOf(name: string, number: number): Deploy {
     const offer = this.findOffer(name, number)
-    if (offer === undefined) throw new NotFoundError(`deploy ${number} was not offered to this host`)
+    if (offer === undefined)
+      throw new NotFoundError(`deploy ${number} has not been prepared on this host`)
     return offer
   }
 

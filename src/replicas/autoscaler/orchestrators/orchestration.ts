@@ -267,7 +267,7 @@ export class Orchestration {
     this.#written = this.#file.write(Object.fromEntries(numbers)).catch((failure: unknown) => {
       this.#deps.log.warn(
         { reason: messageOf(failure) },
-        'cannot save the replica counts; the next agent will count the servers instead',
+        'cannot save the replica counts; after a restart, the agent will use the number of running servers instead',
       )
     })
   }

@@ -126,7 +126,7 @@ export class Tasks {
     const { directory } = await volumes.open(volume.name)
     if (directory === undefined)
       throw new Error(
-        'Muster cannot read a volume that is managed by another volume driver. Add it to backup.exclude',
+        'Muster cannot read a volume that is managed by another volume driver. Add the volume to backup.exclude',
       )
     // Two snapshots never have the same second.
     if (Math.abs(clock.wallMs() - (latest?.untilMs ?? 0)) < 1_000) await sleep(clock, 1_000, signal)

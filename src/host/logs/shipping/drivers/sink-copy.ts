@@ -18,7 +18,7 @@ const WRITE_MS_MAX = 30_000
  */
 const PAGE_MS = 250
 const CANNOT_SAVE =
-  'cannot save the log shipping position; shipping continues, but the next agent will send some lines again'
+  'cannot save the log shipping position; shipping continues, but some lines will be sent again after the agent restarts'
 
 /** The time limit for shipping the remaining lines after the services have ended. */
 export interface LastLines {

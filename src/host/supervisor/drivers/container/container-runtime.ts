@@ -272,7 +272,7 @@ export class ContainerRuntime implements Runtime {
         credentialsOf(spec, readSecrets(spec)),
       )
     } catch (failure) {
-      this.#deps.log.warn({ reason: messageOf(failure) }, 'cannot record which image runs on a volume')
+      this.#deps.log.warn({ reason: messageOf(failure) }, 'cannot record which image uses a volume')
     }
   }
 

@@ -93,8 +93,8 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
     summary: ({ member }) => say`${member.name} keeps failing`,
     description: about =>
       about.member.isUnstable
-        ? say`${nameAndTraffic(about)}: its cluster member had ${count(about.member.failures, 'failure')} recently, so it is treated as failed until it is stable`
-        : say`${nameAndTraffic(about)}, but it is flapping: its cluster member failed and came back ${recentFailures(about)} times in 10 minutes`,
+        ? say`${nameAndTraffic(about)}: the cluster recently detected ${count(about.member.failures, 'failure')} of its host, so the host is treated as failed until it is stable`
+        : say`${nameAndTraffic(about)}, but it is flapping: its host dropped out of the cluster and came back ${recentFailures(about)} times in 10 minutes`,
     next: ({ member }) => [
       'Check the load and the network on that host. To see when the host failed',
       shell`muster history ${member.name}`,

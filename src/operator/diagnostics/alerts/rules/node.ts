@@ -67,7 +67,7 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
     subject: ({ name }) => name,
     summary: ({ name }) => say`${name} shut down and has not come back`,
     description: ({ name, goneMs, applications }) =>
-      say`${name} shut down cleanly ${age(goneMs)} ago, and is still off. It is a host of ${applications}`,
+      say`${name} shut down cleanly ${age(goneMs)} ago, and is still off. It is listed as a host for ${applications}`,
     next: ({ name }) => [
       'Start that host. If it is gone for good, remove it from "hosts", deploy, and run',
       shell`muster force-leave ${name} --prune`,

@@ -59,7 +59,7 @@ export const REPLICA_ALERTS: AlertTypes<ReplicaAlert> = {
     code: 'release-outdated',
     summary: about => say`${outdatedHosts(about)} missed a deploy of ${about.name}`,
     description: about =>
-      say`${outdatedHosts(about)} missed a deploy of ${about.name}, so no replica will start there as long as another host is serving`,
+      say`${outdatedHosts(about)} missed a deploy of ${about.name}, so no replica will start there as long as another host is serving the application`,
     next: ({ name }) => deployAgain(applicationOf(name)),
   },
   'too-few-replicas': {

@@ -132,7 +132,7 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
       const facts = [
         ifKnown`HAProxy is using ${used} of its ${max} connections${ifKnown`, and ${largest?.address} holds ${largest?.connections} of them`}`,
         refused > 0 && say`HAProxy refused ${count(refused, 'connection')} in the last 10 s`,
-        'A single client address cannot hold more connections than HAProxy still has available, unless that address is in balancer.trusted_proxies',
+        'Each client address is limited to as many connections as HAProxy has free, unless the address is listed in balancer.trusted_proxies',
       ]
       return facts.filter(Boolean).join('. ')
     },

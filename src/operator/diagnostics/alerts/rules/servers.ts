@@ -127,7 +127,7 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
     description: outlierText,
     next: about =>
       about.detection?.detector === 'slow server'
-        ? withWhy("Check the server's host and data", about)
+        ? withWhy("Check the server's host, and the data that the server works with", about)
         : withWhy(
             'If Muster runs this service, it replaces the instance automatically. Otherwise, restart the server yourself',
             about,

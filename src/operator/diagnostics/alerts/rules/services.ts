@@ -65,7 +65,7 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
     summary: about => onItsHost(about, 'is not running'),
     description: endedText,
     next: ({ service, facts }) => [
-      'Read its log. To start it',
+      "Check the service's log. To start the service",
       shell`muster restart ${service.name}` +
         (service.node === facts.node ? '' : shell` --on ${service.node}`),
     ],
