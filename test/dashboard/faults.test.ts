@@ -138,7 +138,7 @@ test('an open page says that its agent is gone, and is right again soon after th
   await using page = await shop.openPage(browser)
   const ends = {
     killed: [() => shop.tier.signal('lb', 'KILL'), /no contact|not answer|not responding/i],
-    'handed over': [() => shop.tier.ask(shop.lb, 'handover'), /restarts/],
+    'handed over': [() => shop.tier.ask(shop.lb, 'handover'), /is restarting/],
   } as const
   for (const [how, [end, words]] of Object.entries(ends)) {
     await end()
@@ -201,11 +201,11 @@ test('a server that has ended with status 0 is no crash, and the page starts it 
   shop.setFault('web-2', 'exit')
   await untilSummary(page, /web is not running on web-2/)
   const words =
-    /ended .* ago: «exit status 0» \(says web-2\); .* To start the service: muster restart web --on web-2/s
+    /exited .* ago: «exit status 0» \(says web-2\); .* To start the service: muster restart web --on web-2/s
   const onPage = /ago: exit status 0; .* muster restart web --on web-2.*\(says web-2\)/s
   await page.locator('.card .lead', { hasText: onPage }).waitFor()
   expect(await shop.tier.ask(shop.lb, 'status')).toMatch(
-    /as web-2 reports: .* ago: exit status 0; .* muster restart web --on web-2/s,
+    /reported by web-2: .* ago: exit status 0; .* muster restart web --on web-2/s,
   )
   await expect(shop.tier.ask(shop.lb, 'why', 'web-2')).rejects.toThrow(words)
   expect(await shop.tier.ask(shop.agents['web-2'], 'status')).toMatch(

@@ -77,7 +77,7 @@ test('a deploy that is stopped on the balancer goes back, and leaves the remaini
   await using tier = await Tier.open()
   const { lb, first, second } = await standUp(tier)
   const stop = () => apiRequest(lb.socket, 'DELETE /v1/deploy', { service: 'shop', user: 'ben' })
-  await expect(stop()).rejects.toThrow('no deploy of shop runs')
+  await expect(stop()).rejects.toThrow('no deploy of shop is running')
   await runDeploy([first, second], () => ({ shop_jobs: { command: 'sleep 600' } }))
   const before = (await second.status()).services.map(({ pid }) => pid)
   const deploy = await beginDeploy(

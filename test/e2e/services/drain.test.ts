@@ -215,7 +215,7 @@ test.concurrent('muster leave is refused for the last server and the last balanc
   const alone = await muster(balancer, 'leave')
   expect(alone.exit, alone.stderr).toBe(4)
   expect(alone.stderr).toMatch(
-    /lb-1 cannot leave: no other load balancer is alive in the cluster, and pool web has 1 server;/,
+    /lb-1 cannot leave: no other load balancer is alive in the cluster, and pool web has 1 server,/,
   )
   const refused = await muster(only, 'leave')
   expect(refused.exit, refused.stderr).toBe(4)
