@@ -213,7 +213,8 @@ test("a container's database in a temporary folder stops a deploy, and is moved 
   for (const path of paths) ask(`+${path}`)
 
   const next = { ...web, image: 'notes:2' }
-  expect(await deploy({ web: next }, 2)).toMatch(/volumes: .*:\/tmp, .*:\/var\/tmp, .*:\/www\/.tmp/)
+  const offered = /volumes: \[(.*)\]/.exec(await deploy({ web: next }, 2))?.[1]
+  expect(offered?.match(/(?<=:)[^,]+/g)?.sort()).toEqual(['/tmp', '/var/tmp', '/www/.tmp'])
   await deploy({ web: { ...next, volumes: ['a:/tmp', 'b:/var/tmp', 'c:/www/.tmp'] } })
   expect(paths.map(ask)).toEqual(['x', 'x', 'x'])
 })
