@@ -90,7 +90,7 @@ test(
       expect(output).toContain(
         'front: GET /cart answers 500 in the new release, and 200 in the old one',
       )
-      expect(output).toContain('for 1 address')
+      expect(output).toContain('for 1 client address')
       expect(output).not.toContain('key=')
     }
     await untilServing('v1')
@@ -110,14 +110,14 @@ test(
     await deploy('v1', 0, shop)
     {
       await using _attacker = visit(fleet, 'POST', '/cart')
-      expect(await deploy('v2-bad-cart', 0, shop)).toContain('for 1 address: POST /cart (500)')
+      expect(await deploy('v2-bad-cart', 0, shop)).toContain('for 1 client address: POST /cart (500)')
     }
     await deploy('v3', 0, shop)
     const crowd = ['192.0.2.1', '192.0.2.2', '192.0.2.3']
     await using _old = visit(fleet, 'GET', '/broken', crowd)
     await using _buyers = visit(fleet, 'POST', '/cart', crowd)
     const output = await deploy('v4-bad-cart', 1, shop, UNTIL_FAILURE)
-    expect(output).toContain('for 3 addresses: POST /cart (500). To switch')
+    expect(output).toContain('for 3 client addresses: POST /cart (500). To switch')
     await untilServing('v3')
   },
 )
