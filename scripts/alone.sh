@@ -25,5 +25,5 @@ if [ -n "$shade" ] && unshare $alone sh -c 'mount -t tmpfs tmpfs "$0" && ip link
   # The shell stays, as the first process of the namespace: it reaps what its descendants leave, which node does not.
   exec unshare $alone sh -c 'mount -t tmpfs tmpfs "$0" && ip link set lo up && TMPDIR=$0 "$@"; exit $?' "$shade" "$@"
 fi
-printf '%s\n' 'muster: no namespaces here; if this is killed, processes of it may stay' >&2
+printf '%s\n' 'muster: namespaces are not available, so some processes may be left behind if this command is killed' >&2
 exec "$@"

@@ -11,7 +11,7 @@ prefix=$PWD/node_modules/.cache/conda
 
 [ "$(cat "$prefix/parts" 2>/dev/null)" != "$parts" ] || exit 0
 if ! command -v micromamba >/dev/null; then
-  echo "muster: micromamba is missing (mamba.readthedocs.io). Install it, or put these into PATH: $parts" >&2
+  echo "muster: micromamba is missing (mamba.readthedocs.io). Install it, or add these programs to PATH: $parts" >&2
   exit 0
 fi
 echo "muster: installing $parts from conda-forge" >&2

@@ -41,7 +41,7 @@ is_made() { "$cache/$1/$wrapper" --version >/dev/null 2>&1 || "$cache/$1/$wrappe
 
 make_root() {
   from=$(mirror || :)
-  say "making a root of Debian $1 with $package in it"
+  say "creating a Debian $1 root file system that contains $package"
   rm -rf "${cache:?}/$1" "$cache/$1.new"
   eval "$(apt-config shell proxy Acquire::http::Proxy 2>/dev/null || :)"
   # Not every debootstrap knows the newest names; all releases since are made as sid is.
@@ -59,7 +59,7 @@ make_root() {
 need_root() {
   ! is_made "$1" || return 0
   if [ "$inside_id" != 0 ]; then
-    say "the root of $1 is not there, and only root can make it: sudo npm run $script"
+    say "the Debian $1 root file system is missing, and only root can create it. Run: sudo npm run $script"
     return 1
   fi
   mkdir -p "$cache"

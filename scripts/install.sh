@@ -7,7 +7,7 @@ folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
 npm pack --silent --pack-destination "$folder" >/dev/null
 npm install --global --no-audit --no-fund --loglevel=error "$@" "$folder"/muster-*.tgz || {
-  echo 'muster: it was not installed. If npm may not write into its folder, run: npm run install-global -- --prefix ~/.local' >&2
+  echo 'muster: the installation failed. If npm has no permission to write to its global directory, run: npm run install-global -- --prefix ~/.local' >&2
   exit 1
 }
-echo 'muster: installed. In the folder of your application, run: muster deploy'
+echo "muster: installed. In your application's directory, run: muster deploy"

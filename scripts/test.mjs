@@ -43,7 +43,7 @@ if (
   words.length === 0 &&
   !(await succeeds(['npm', 'run', '--silent', 'check'], 'check'))
 ) {
-  console.error('muster: types, lint or format are wrong, see above; no test was run')
+  console.error('muster: the type, lint or format check failed (see above), so no tests were run')
   process.exit(1)
 }
 if (parts.some(({ needsConda }) => needsConda))

@@ -128,7 +128,7 @@ install_packages() {
   restore_policy # of a run that was killed
   watch_policy
   put_policy
-  apt_get update || say 'apt-get update failed; trying with the lists that are there'
+  apt_get update || say 'apt-get update failed; trying with the existing package lists'
   apt_get install --no-install-recommends $1 || {
     say 'apt-get install failed:'
     tail -n 15 "$log" >&2
@@ -159,7 +159,7 @@ need_packages() {
   case $use in
     demo) command -v haproxy >/dev/null || exit 1 ;;
     test) ;; # it leaves those tests out
-    *) say 'going on; what needs them will fail' ;;
+    *) say 'continuing, but anything that needs these packages will fail' ;;
   esac
 }
 

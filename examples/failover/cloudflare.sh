@@ -43,7 +43,7 @@ update() { # update ZONE NAMES: two requests at most, however many names the zon
       else {patches: [$first | select(.content != $new.content or .ttl != $ttl) | {id, content: $new.content, $ttl}], deletes: [$more[] | {id}]} end)
     | {posts: map(.posts[]?), patches: map(.patches[]?), deletes: map(.deletes[]?), lacks: map(.lacks // empty)}')
   if [ "$MUSTER_ACTION" = check ]; then
-    printf %s "$batch" | jq -r '.lacks[] | "\(.) has a record of an IP version that this balancer lacks\n" | halt_error(1)'
+    printf %s "$batch" | jq -r '.lacks[] | "\(.) has a record for an IP version in which this load balancer has no address\n" | halt_error(1)'
     printf %s "$records" | jq -r --arg names "$2" '.result[] | select(.type == "CNAME" and (.name | IN(($names / " ")[])))
       | select(.content | IN((env.MUSTER_DOMAINS / " ")[]) | not)
       | "\(.name) is a CNAME for \(.content), which would not move. Delete that record, or add the name to SKIP_DOMAINS\n" | halt_error(1)'

@@ -55,8 +55,10 @@ test('the hook for RFC 2136 checks its key without a change, and then moves the 
   const hook = hookOf('rfc2136.sh', env, names)
   const serial = async () => (await bind.resolver.resolveSoa('example.org')).serial
 
-  expect(await hook('check', { DNS_KEY: 'hmac-sha256:muster d3Jvbmc=' })).toContain('has refused')
-  expect(await hookOf('rfc2136.sh', env, ['six.example.org'])('check')).toContain('no such address')
+  expect(await hook('check', { DNS_KEY: 'hmac-sha256:muster d3Jvbmc=' })).toContain('refused to change')
+  expect(await hookOf('rfc2136.sh', env, ['six.example.org'])('check')).toContain(
+    'no address of that type',
+  )
   expect(await hookOf('rfc2136.sh', env, ['www.example.org'])('check')).toContain('would not move')
   expect([await hook('check'), await hook('deactivate'), await serial()]).toEqual([
     undefined,

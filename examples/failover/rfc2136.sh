@@ -31,7 +31,7 @@ for name in $MUSTER_DOMAINS; do
   set_record() { # set_record TYPE ADDRESS. Without an address, the record would lead to the other balancer
     [ "$(has "$1")" = "${2:+$ttl $2}" ] || changes="${changes}update delete $name $1\n${2:+update add $name $ttl $1 $2\n}"
     [ "$MUSTER_ACTION" != check ] || [ -n "$2" ] || [ -z "$(has "$1")" ] ||
-      { echo "$name has a record $1, but this balancer has no such address" && exit 1; }
+      { echo "$name has an $1 record, but this load balancer has no address of that type" && exit 1; }
   }
   set_record A "$MUSTER_PUBLIC_IPV4"
   [ -z "$(has AAAA)" ] || set_record AAAA "$MUSTER_PUBLIC_IPV6"
@@ -41,4 +41,4 @@ for name in $MUSTER_DOMAINS; do
   # One name that fails must not hold up the others.
   printf 'server %s %s\nkey %s\n%bsend\n' "$DNS_SERVER" "$port" "$DNS_KEY" "$changes" | nsupdate -t 5 || { failed=$name status=1; }
 done
-[ $status = 0 ] || { echo "$DNS_SERVER has refused to change $failed" && exit 1; }
+[ $status = 0 ] || { echo "$DNS_SERVER refused to change $failed" && exit 1; }

@@ -195,7 +195,7 @@ function preDeploysIn({ value, place }: SettingsSource): ConfigProblem[] {
     ['pre_deploy', 'pre_deploy_timeout'].flatMap(key => {
       if (!isRecord(service) || !(key in service)) return []
       const path = ['services', name, key]
-      const message = `${path.join('.')}: only muster deploy runs this command, so it belongs in an application's muster.yaml. On a manually configured host, run the migration yourself before muster restart`
+      const message = `${path.join('.')}: this setting only works with "muster deploy", so it belongs in an application's muster.yaml. On a manually configured host, run the command yourself before you restart the service`
       return { path: path.join('.'), message, ...place(path) }
     }),
   )

@@ -379,6 +379,6 @@ test('a viewer gets commands but no buttons, a hidden tab needs no stream, and a
 
   agent.keys.clear()
   await setHidden(false)
-  await untilSummary(page, 'This page needs a key.')
+  await untilSummary(page, 'You need a key to open the dashboard.')
   expect(await page.locator('body').innerText()).not.toContain('web')
 })

@@ -23,7 +23,7 @@ if [ "${MUSTER_MATRIX_INSIDE:-}" = '' ]; then
     # The outer shell of the namespace stays, as its first process: it reaps what its descendants leave.
     exec unshare $inside sh -c 'sh test/slow/haproxy-matrix.sh "$@"; exit $?' matrix "$@"
   fi
-  say 'no namespaces here; if this is killed, processes of it may stay'
+  say 'namespaces are not available, so some processes may be left behind if this command is killed'
 fi
 
 package=haproxy program=usr/sbin/haproxy script='test:slow -- haproxy-matrix' inside_id=$MUSTER_MATRIX_INSIDE

@@ -121,7 +121,7 @@ export class Configuring {
     return this.#queue.run(async () => {
       // Its automatic rollback would bring the former release back.
       if (services.mayRollBack)
-        throw new RefusedError('a muster apply is still in progress on this host')
+        throw new RefusedError('another "muster apply" is still in progress on this host')
       const all = this.withReleaseSet(application, releaseSet)
       // `muster restart` may have read a newer `env_file` of another service.
       const others = services.wanted.filter(spec => spec.application !== application)

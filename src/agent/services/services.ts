@@ -69,7 +69,7 @@ const ADOPTED_WAIT_MS = 1_000
 const COPIED_OUTPUT = { bytes: 2 ** 20, perMs: 60_000 }
 const LINE_OVERHEAD_BYTES = 64
 const NOT_COPIED =
-  'a service is writing too much output; some lines are omitted from this log, but muster logs still shows them'
+  'a service is writing too much output; some lines are omitted from this log, but "muster logs" still shows them'
 
 /**
  * Starts the configured services and adopts those that already run. If the agent's start

@@ -30,7 +30,7 @@ const TOO_MANY = `labels can define at most ${ROUTES_MAX} routes, and the remain
  */
 const ROUTES_NEARLY_FULL = 0.8 * ROUTES_MAX
 const NOT_FOUND =
-  'http-request return status 404 content-type text/plain string "No site has this name.\\n"'
+  'http-request return status 404 content-type text/plain string "No site is configured for this domain.\\n"'
 const CHECK_INTERVAL_MS_MIN = 100
 
 /** The claims that `admit` decides about, and the facts that it needs beside the settings. */

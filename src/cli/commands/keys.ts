@@ -94,7 +94,7 @@ async function rotate(client: RpcClient): Promise<KeySummary> {
         // Serf does not ask a member that has failed meanwhile.
         if (summary.nodes >= namesOf('alive').length) return summary
         throw new RefusedError(
-          'a member failed or left, so the key rotation was stopped. No member is locked out. Repeat the command when muster members shows no failed members',
+          'a member failed or left, so the key rotation was stopped. No member is locked out. Repeat the command when "muster members" shows no failed members',
         )
       } catch (failure) {
         if (tries === STEP_TRIES || !(failure instanceof RpcKeyError)) throw failure

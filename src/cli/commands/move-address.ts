@@ -109,7 +109,7 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
   for (const { state, text, connections } of ends)
     say(
       state === 'waiting' && connections !== undefined
-        ? `${text}. The remaining connections stay open, and muster status shows how many are left`
+        ? `${text}. The remaining connections stay open, and "muster status" shows how many are left`
         : text,
     )
   if (formatOf(options) === 'json')

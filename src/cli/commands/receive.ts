@@ -16,7 +16,8 @@ export const command: CommandSpec = {
 }
 
 async function run(options: ApiOptions, [application = '']: readonly string[]): Promise<void> {
-  if (!APPLICATION_NAME.test(application)) throw new UsageError('only muster deploy uses this command')
+  if (!APPLICATION_NAME.test(application))
+    throw new UsageError('this command is for internal use by "muster deploy"')
   process.umask(0o022)
   // Without the laptop, this process still cleans up.
   process.stdout.removeAllListeners('error').on('error', () => undefined)

@@ -182,7 +182,7 @@ function stopOf(
   const subject = volumes ? 'Volume contents replaced' : `Stopped for a ${intent.kind}`
   const offer = { release: id, subject, user: intent.user, keepsDatabases: true }
   const stop = switchFor(members, offer, partOf)
-  assert(stop !== undefined, 'the hosts do not run this stop yet')
+  assert(stop !== undefined, 'the hosts have not applied this stop yet')
   const deliveries = members.map(host => ({
     host: host.label,
     id,

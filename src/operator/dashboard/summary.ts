@@ -25,7 +25,8 @@ type Shown = Summary & { readonly detail?: string }
  */
 export const liveSummary = computed((): Shown => {
   const live = liveReport.value
-  if (refusal.value !== undefined) return unknown('This page needs a key.', refusal.value)
+  if (refusal.value !== undefined)
+    return unknown('You need a key to open the dashboard.', refusal.value)
   const last = live && summaryOf({ ...live, recent: liveTraffic.value?.recent })
   if (contact.value === 'live' && last) return last
   const [headline, advice] = lossOf(contact.value, live?.node ?? 'the load balancer')

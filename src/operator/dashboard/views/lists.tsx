@@ -52,7 +52,7 @@ export function Changes({ changes }: { changes: readonly ReportChange[] }) {
           <li key={index}>
             <button
               type="button"
-              title="Show the page at this time"
+              title="Show the dashboard as it was at this time"
               onClick={() => (wantedMs.value = Math.ceil(atMs))}
             >
               {clock(atMs, shownMinuteMs.value)}

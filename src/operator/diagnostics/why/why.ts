@@ -194,7 +194,8 @@ function notFoundMessage(
     ...containers().flatMap(namesOf),
     ...(balancer?.titles().values() ?? []),
   ]
-  const hint = hintFor(searchTerm, names) || '; muster status and muster members show all names'
+  const hint =
+    hintFor(searchTerm, names) || '; to see all names, run "muster status" or "muster members"'
   return `nothing is called ${quote(searchTerm)}: no member, server, pool, service, container, site or address has this name, and it does not appear in the event log${hint}`
 }
 

@@ -51,7 +51,7 @@ const RULES: readonly Rule[] = [
     isLeftOut: true,
     effect: 'behaviour',
     advice:
-      "Left out, because Muster tracks the state of members itself. A state that you set through HAProxy's socket is lost at the next reload, so put it in the template.",
+      "Left out, because Muster decides the state of each server itself. Changes that you make through HAProxy's socket are lost at the next reload. To take a server out of rotation, use muster drain instead.",
   },
   {
     pattern: /^bind (?:\S*,)?fd@/,

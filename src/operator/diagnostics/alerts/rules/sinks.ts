@@ -40,7 +40,7 @@ export const SINK_ALERTS: AlertTypes<SinkAlert> = {
   'sink-rejects': {
     ...FAILS,
     description: ({ sink, hosts, records, problem }) =>
-      say`log.ship.${sink} on ${hosts} permanently rejected ${count(records, 'record')}: ${problem}. Other lines are still being shipped, and muster logs shows the lines that are still on the host`,
+      say`log.ship.${sink} on ${hosts} permanently rejected ${count(records, 'record')}: ${problem}. Other lines are still being shipped, and "muster logs" shows the lines that are still on the host`,
   },
   'sink-behind': {
     ...BEHIND,
