@@ -144,7 +144,7 @@ function LiveParts({ server, pool }: Subject) {
           command={shell`muster restart ${supervised.name} --on ${node}`}
           method="POST"
           path={toRawRequest('POST /v1/restart', { service: supervised.name, node }).path}
-          done="Restart requested. If this is the last server in its pool, the restart may wait for another server."
+          done="Restart requested. If this is the last server in its pool, Muster may delay the restart until another server is ready to take the requests."
         />
       )}
       <dl>

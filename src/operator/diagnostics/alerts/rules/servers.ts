@@ -139,7 +139,7 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
     summary: about => say`${serverText(about)} answers with errors`,
     description: about => {
       const { errors5xx, requests, connectErrors } = about.server.traffic ?? {}
-      return say`${nameAndTraffic(about)} and ${checksOnlyPort(about.server, about.facts) ? 'its port is open' : 'its health checks pass'}, but it answered ${errors5xx} of ${requests} requests with 5xx, and ${count(connectErrors, 'connection')} failed (since the server or the load balancer's agent last started)`
+      return say`${nameAndTraffic(about)} and ${checksOnlyPort(about.server, about.facts) ? 'its port is open' : 'its health checks pass'}, but it answered ${errors5xx} of ${requests} requests with 5xx, and ${count(connectErrors, 'connection')} failed. These counts cover the time since the server or the load balancer's agent last started`
     },
     next: about =>
       checksOnlyPort(about.server, about.facts)
