@@ -35,6 +35,8 @@ interface Framework extends Pick<Part, 'name' | 'language' | 'isBackend' | 'isGe
 /** An API often has no page `/`. A deploy still asks for that page, and watches the real traffic. */
 const ANY_PAGE = { ready: { tcp: true } }
 const NO_COMMAND = "The repository doesn't declare a start command."
+const FLASK_KEY_NOTE =
+  "Flask doesn't read SECRET_KEY from the environment by itself. Check that your code does, because a key in the repository lets anyone forge a login."
 const NODE_SERVERS = [
   'express',
   'fastify',
@@ -177,6 +179,7 @@ const FRAMEWORKS: readonly Framework[] = [
       pythonPlan(project, 'Flask', target => ({
         libraries: ['gunicorn'],
         variables: { SECRET_KEY: { value: '' } },
+        finish: async (_service, _needs, { notes }) => void notes.add(FLASK_KEY_NOTE),
         // As under `flask run`, all requests share one process, and so a key or a table that it makes at its start.
         web: {
           command: `${GUNICORN.replace('2 --threads 16', '1 --threads 64')} '${target}'`,
@@ -220,7 +223,7 @@ const FRAMEWORKS: readonly Framework[] = [
             `Muster can't tell which Go program is the server. It found: ${folders.join(', ')}.`,
           command:
             (hasOptions || hasProcfile) &&
-            'This program may need options or a subcommand, such as "serve".',
+            'Muster builds this program into bin/. It may need options or a subcommand, such as "serve".',
         },
       }
     },

@@ -241,7 +241,7 @@ export function publicDataQuestion(root: unknown, data: readonly string[]): Ques
   )
   if (served.length === 0) return undefined
   return {
-    text: 'Which of these directories contain files that anyone may download by URL, such as uploaded images? Links to files in the others will get a 403 error.',
+    text: 'Which of these directories contain files that anyone may download by URL, such as uploaded images? Never select a directory that contains a database or passwords. Links to files in the other directories will get a 403 error.',
     choices: Object.fromEntries(served.map(path => [path, path])),
     isMany: true,
     default: served.filter(path => /(^|\/)(uploads?|media|images?|avatars)(\/|$)/.test(path)).join(' '),

@@ -26,7 +26,7 @@ export interface Manifest {
 /** A larger file is data, or was generated. Only a lock file may be as large as this. */
 const BYTES_MAX = { source: 256 * 1024, any: 32 * 2 ** 20 }
 const PATHS_MAX = 20_000
-const SOURCE = /(?<![._](test|spec|min|config))\.([cm]?[jt]s|py|go)$/
+const SOURCE = /(?<![._](test|spec|min|config))\.([cm]?[jt]s|py|go)$|^bin\/www$/
 const NOT_OWN =
   /(^|\/)(\.(?!(git)?keep$)[^/]*|node_modules|vendor|venv|env|dist|build|target|tests?|__tests__|spec|e2e)$|^(docs?|examples?)$/
 /** The lock files, by the order in which they count. */

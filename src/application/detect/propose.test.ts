@@ -450,6 +450,12 @@ test("the README's words raise no question (P36)", async () => {
   expect((await offerFor(express('express', { 'README.md': readme }))).open).toBe('')
 })
 
+test("the entry point that Express's generator writes is known to read PORT", async () => {
+  const manifest = { scripts: { start: 'node ./bin/www' }, dependencies: { express: '4' } }
+  const { open } = await offerFor({ 'package.json': manifest, 'bin/www': 'listen(process.env.PORT)' })
+  expect(open).toBe('')
+})
+
 test('requirements with hashes are installed by a command of their own', async () => {
   const { web } = await offerFor({ ...FLASK, 'requirements.txt': 'flask==3 --hash=sha256:0' })
   expect(web?.['build']).toMatch(/&& pip install -r requirements.txt$/)

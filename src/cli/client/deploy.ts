@@ -147,9 +147,12 @@ async function attempt(
       return accept && { accept }
     }
     printFailure(failure, signal.aborted, deployment.begun, terminal)
+    if (isFirst && !signal.aborted && deployment.begun.at(-1)?.kind === 'build')
+      printFirstDeployAdvice(terminal)
     return undefined
   }
   const end = await finish(result.outcome, result.goal, deployment, options, terminal)
+  if (isFirst && !signal.aborted && result.outcome === 'failed') printFirstDeployAdvice(terminal)
   const unprotected = end.isActive ? await lookForData(intent, deployment, terminal) : []
   const written = unprotected.filter(isAboutWrittenFiles)
   const offers = !options.isKeeping && !imports && !signal.aborted && canOfferToKeep(written, file)
@@ -294,6 +297,14 @@ function printFailure(
   process.exitCode = exitCodeOf((failure as Error).cause ?? failure)
 }
 
+/** The proposed file only has what the repository declares, but many applications describe their setup in a README. */
+function printFirstDeployAdvice(terminal: Terminal): void {
+  const { file, manual } = terminal.wording
+  terminal.say(
+    `The proposed ${file} may lack a setup step from the application's README, such as a migration (pre_deploy), an environment variable (env) or a system package (packages). Edit the file, and run muster deploy again. For common causes, see ${manual}/frameworks/README.md#if-the-first-deploy-fails`,
+  )
+}
+
 /** Says what runs after these steps have begun, and the command has stopped. */
 function stateText(steps: readonly Step[], { wording: { application } }: Terminal): string {
   const stop = steps.find(step => step.kind === 'stop')
@@ -312,10 +323,10 @@ function printSwaps({ swapped }: Deployment, terminal: Terminal): void {
     const { fileOption } = terminal.wording
     const id = replacedId && shortIdOf({ id: replacedId })
     const contents =
-      source.kind === 'snapshot' ? `its data from ${timeText(source.atMs)}` : 'its new contents'
+      source.kind === 'snapshot' ? `the data from ${timeText(source.atMs)}` : 'the new data'
     const back =
       id && `. To restore its previous contents: ${shell`muster restore --snapshot ${id}`}${fileOption}`
-    terminal.say(`the volume ${volume} has ${contents} here${back ?? ''}`, to)
+    terminal.say(`the volume ${volume} now holds ${contents}${back ?? ''}`, to)
     if (id && source.kind === 'snapshot')
       terminal.say(
         `To export the data that was written after the restored snapshot was taken: ${shell`muster volumes export ${volume} DIRECTORY --snapshot ${id}`}${fileOption}`,

@@ -28,7 +28,11 @@ and the application has written no data outside its volumes.`,
       application,
     })
     const problems = new Set(
-      options.list || hasVolumes ? [] : [`${application} is not running, or has no volumes`],
+      options.list || hasVolumes
+        ? []
+        : [
+            `there is nothing to take a snapshot of, because no running release of ${application} has a volume`,
+          ],
     )
     const report = await collectReports(socket, application, hosts, options.list === true)
     for (const problem of report.problems) problems.add(problem)

@@ -41,6 +41,8 @@ export function applicationText(
   const parts = [
     headlineText(summary),
     alertsText(alerts, nowMs),
+    // A broken form fails too few requests to raise an alert.
+    recent?.failed && 'To see which requests failed, and why, run: muster why',
     visits,
     formatTable(facts.filter(([, text]) => text !== '')),
     lasting.length > 0 &&

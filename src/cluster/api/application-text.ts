@@ -8,6 +8,9 @@ import type {
   VolumeReport,
 } from './responses/index.ts'
 
+/** The ID of a release without services, which stops or removes an application. */
+const EMPTY_RELEASE = /^0+$/
+
 /**
  * Adds up the recent requests of some pools. Percentiles cannot be added, so the times are those of the slowest pool.
  * @returns undefined if nothing was counted, or if there is no pool
@@ -28,7 +31,7 @@ export function countsOf(
 
 /** Says what a deploy has brought: the subject of its commit, or else its release. */
 export function deployTitle({ subject, release, keepsDatabases }: ReportDeploy): string {
-  if (/^0+$/.test(release)) return subject || 'No services'
+  if (EMPTY_RELEASE.test(release)) return subject || 'No services'
   return `${keepsDatabases ? 'Rollback to: ' : ''}${subject || release}`
 }
 
@@ -38,7 +41,8 @@ export function deployOutcome({ outcome, buildLines }: ReportDeploy): string {
 
 /** Returns a text such as `3f9c2a7 by anna, 2 h ago`. */
 export function deployOrigin({ commit, release, user, atMs }: ReportDeploy, nowMs: number): string {
-  return `${commit ?? release} by ${user}, ${formatAge(nowMs - atMs)} ago`
+  const origin = `by ${user}, ${formatAge(nowMs - atMs)} ago`
+  return commit === undefined && EMPTY_RELEASE.test(release) ? origin : `${commit ?? release} ${origin}`
 }
 
 /** Returns a text such as `done on web-1 2 h ago, took 40 s`. */

@@ -348,12 +348,12 @@ function adviceText({ replica, host, token, advice }: Advised, { fileOption }: W
       lines.push('Users can then download only the paths that you also name in "public_data"')
   }
   if (firstLoose !== undefined) {
-    const [volume, setting] =
+    const { volume, setting, directory } =
       replica === PROCESSES
-        ? [DATA_DIR, 'data: true, and make it use $DATA_DIR']
-        : ['data', 'volumes: [data:/data], and make it use /data']
+        ? { volume: DATA_DIR, setting: 'data: true', directory: '$DATA_DIR' }
+        : { volume: 'data', setting: 'volumes: [data:/data]', directory: '/data' }
     lines.push(
-      `No volume can keep ${joinNames(loose.map(printable))} at that path. Give ${service} a new volume, for example with ${setting}. Then copy the files into it:`,
+      `No volume can keep ${joinNames(loose.map(printable))} at that path. FIRST change the application's code or configuration so that it stores these files in ${directory}, and make sure that ${service} has "${setting}". Otherwise the application won't find its data after the move. Then copy the files into the volume:`,
       `  ${shell`muster deploy --remove --accept ${token}`}${fileOption}`,
       `  ${shell`muster volumes export ${writtenVolumeOf(replica)} ../written`}${fileOption}`,
       `  ${shell`muster volumes import ${volume} ${posix.dirname(`../written${firstLoose}`)}`}${fileOption}`,

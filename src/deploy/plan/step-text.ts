@@ -148,9 +148,11 @@ export function judgedLines({ domains, traffic, requests, errors }: Judged): str
       'warning: no load balancer provided an access log, so requests from users were not checked',
     ],
     read: [
-      errors === undefined
-        ? `checked ${judged}${requests > 0 ? ', with no errors' : ''}`
-        : `warning: checked ${judged}, with ${errors}. There is no evidence that the old release had fewer errors`,
+      errors !== undefined
+        ? `warning: checked ${judged}, with ${errors}. There is no evidence that the old release had fewer errors`
+        : requests > 0
+          ? `checked ${judged}, with no errors`
+          : 'no users sent requests to the new servers during the canary check',
     ],
   }
   return [...ofDomains, ...ofTraffic[traffic]].map(printable)

@@ -163,7 +163,7 @@ export const SERVICE_REASONS: Sentences<ServiceMessage> = {
     'make the service listen on the port in the PORT environment variable, for example with --port $PORT in its command, or change `port`',
   'ready-other-address': 'make the service listen on 0.0.0.0, so that the load balancers can reach it',
   'ready-server-error':
-    'the application is running, but this request failed. Look for the error in its log',
+    "the application is running, but this request failed. Look for the error in its log. If the page can't work until you have run the application's installer, set `ready: { tcp: true }`",
   'ready-no-http': 'to check only that the port is open, replace `ready.http` with `tcp: true`',
   'ready-redirect': ({ location }) =>
     say`its readiness check only gets a redirect to ${location}, so a broken version could pass. Set \`ready.http\` to a page that returns 200`,

@@ -123,7 +123,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     next: ({ service, paths }) =>
       paths
         ? [
-            "To keep the data, run this in a terminal, in the application's directory. The command lists the files, and asks before it moves them",
+            "To keep the data, run this in a terminal, in the application's directory. The command lists the files, and either offers to move them into a volume or explains what you need to change first",
             'muster deploy',
           ]
         : say`Add "data: true" to the service that writes them, probably ${service}, and deploy. That service then runs as one replica on one host`,

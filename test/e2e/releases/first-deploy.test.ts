@@ -20,6 +20,7 @@ fs.writeFileSync('generated/types.txt', 'a file that is larger than the database
 const lock = require('net').createServer().listen('\\0shop-lock')
 require('http').createServer((request, response) => {
   if (request.method === 'POST') fs.appendFileSync(file, 'x')
+  if (request.url === '/api/sign-up') response.statusCode = 500
   if (request.url === '/api/elsewhere') fs.writeFileSync('other.db', 'x')
   const { SOURCE_COMMIT: commit } = process.env
   response.end(JSON.stringify({ node: process.version, commit, count: fs.existsSync(file) && fs.statSync(file).size }))
@@ -135,9 +136,19 @@ test('the proposed file serves a static site, and an API whose data stays on its
   await answer(0, [], [['Should Muster keep them?', '\r']])
   expect(await inApi('wc -c other.db')).toContain('1 other.db')
 
+  // One failed form raises no alert, but the status must still lead to it.
+  await fetch(`${site}api/sign-up`, { method: 'POST' })
+  await eventually(
+    () => fleet.muster('shop', ['status']),
+    ({ output }) => output.includes('To see which requests failed, and why, run: muster why'),
+  )
+  expect((await fleet.muster('shop', ['why'])).output).toMatch(/500 +POST \/api\/sign-up/)
+
   await inApi('mkdir /tmp/shop; echo x >/tmp/shop/orders.db')
   fleet.commit('shop', 'v4')
-  expect(await deploy(2)).toContain('No volume can keep /tmp/shop/orders.db')
+  expect(await deploy(2)).toMatch(
+    /No volume can keep \/tmp\/shop\/orders.db.*FIRST change the application/,
+  )
 
   // A second clone must not give new secrets to the application, nor to the data that it has left.
   const secrets = join(folder, '.env.muster')
@@ -156,6 +167,21 @@ test('the proposed file serves a static site, and an API whose data stays on its
   const usualPlace = 'mount -t tmpfs tmpfs /var/lib && ln -s /run/state /var/lib/muster'
   await fleet.machines.processes(2).exec('sh', '-c', usualPlace)
   await expectNoNewSecret()
+})
+
+test.each([
+  ['build', { build: 'exit 1', start: 'node server.js' }],
+  ['start', { start: 'node missing.js' }],
+])('a first deploy whose %s fails points to the settings that may be missing', async (_, scripts) => {
+  await using fleet = await DeployTier.open([1])
+  const files = { 'package.json': { scripts }, 'server.js': 'process.env.PORT' }
+  cpSync(folderWith(files), fleet.folderOf('shop'), { recursive: true })
+  fleet.commit('shop', 'v1')
+  const place = ['--hosts', fleet.destination(1), '--domain', 'none']
+  expect(await fleet.muster('shop', ['deploy', ...place])).toMatchObject({
+    status: 1,
+    output: expect.stringContaining('README.md#if-the-first-deploy-fails'),
+  })
 })
 
 test('a .env.muster that is in git is refused, and gets no secret', () => {
@@ -208,7 +234,8 @@ test('files that two hosts have written are kept from one, and saved from the ot
   )
   const { output, status } = await fleet.muster('shop', ['backup', '--list'])
   expect([status, output]).toEqual([0, expect.stringContaining('written:processes')])
-  expect(await fleet.muster('shop', ['backup'])).toMatchObject({ status: 0 })
+  const backup = await fleet.muster('shop', ['backup'])
+  expect(backup.status, backup.output).toBe(0)
 
   // A search that fails must not pass for one that found nothing.
   await fleet.muster('shop', ['run', 'web', '--', 'sh', '-c', 'touch $(seq -f note-%g.txt 1001)'])
@@ -257,5 +284,6 @@ test('files in DATA_DIR fail the backup until their service has "data"', async (
     return await fleet.muster('shop', ['backup'])
   }
   expect(await deploy({})).toMatchObject({ status: 1, output: expect.stringContaining('data: true') })
-  expect(await deploy({ data: true })).toMatchObject({ status: 0 })
+  const backup = await deploy({ data: true })
+  expect(backup.status, backup.output).toBe(0)
 })

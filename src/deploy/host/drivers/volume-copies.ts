@@ -60,6 +60,6 @@ export async function startOver(
   )
   await volumes.delete(volume)
   onLine(
-    `the volume ${volume} was reset to empty, because no successful deploy has used it. Its files were saved in the snapshot ${shortIdOf(snapshot)}`,
+    `no deploy has succeeded with the new volume ${volume} yet, so it was reset to empty for the next attempt. Its files were saved in the snapshot ${shortIdOf(snapshot)}`,
   )
 }
