@@ -1,8 +1,11 @@
 #!/bin/bash
-# bash take-build.sh FOLDER COMMAND…
+# bash take-build.sh DIRECTORY COMMAND…
 #
-# The command packs the result of a build, as the build's user. Root only reads that stream, into a folder of its own.
+# COMMAND runs as the build user, and packs the build's output. Root only unpacks that stream, into a private directory.
 set -euo pipefail
 mkdir -m 700 "$1"
 mkdir "$1/files"
-"${@:2}" | tar -C "$1/files" -x --no-same-owner --no-same-permissions
+"${@:2}" | tar -C "$1/files" -x --no-same-owner --no-same-permissions || {
+  [ "${PIPESTATUS[0]}" != 137 ] || echo 'tar was killed, possibly because the host ran out of memory' >&2
+  exit 1
+}
