@@ -12,7 +12,6 @@ export {
   wordsOf,
 } from './detect/draft.ts'
 export { Project, type Requirement } from './detect/project.ts'
-export { publicDataQuestion } from './detect/needs.ts'
 export { propose, SOURCE_KINDS, type SourceKind } from './detect/propose.ts'
 export {
   type Declaration,

@@ -1,7 +1,6 @@
 /** Finds what an application declares besides its code: a database, environment variables and paths with data. */
 import { posix } from 'node:path'
 import { split } from 'shlex'
-import { isWithin } from '../../host/volumes/index.ts'
 import {
   addDatabase,
   addonsOf,
@@ -11,7 +10,7 @@ import {
   hasAddress,
   kindIn,
 } from './databases.ts'
-import type { Draft, Question } from './draft.ts'
+import type { Draft } from './draft.ts'
 import type { DatabaseKind, Needs, Part } from './plan.ts'
 import type { Project } from './project.ts'
 import {
@@ -225,27 +224,6 @@ export function limitReplicas(name: string, part: Part, database: DatabaseKind, 
   if (!reason) return
   service['scale'] = 1
   draft.comment(name, 'scale', `Only one replica runs, because ${reason}.`)
-}
-
-/**
- * Returns the question about the directories that users may download from, because Apache serves no data by default.
- * @param root the directory that a `php` service serves
- */
-export function publicDataQuestion(root: unknown, data: readonly string[]): Question | undefined {
-  const served = data.filter(
-    path =>
-      typeof root === 'string' &&
-      isWithin(root, path) &&
-      /^[^~]/.test(path) &&
-      !posix.basename(path).includes('.'),
-  )
-  if (served.length === 0) return undefined
-  return {
-    text: 'Which of these directories contain files that anyone may download by URL, such as uploaded images? Never select a directory that contains a database or passwords. Links to files in the other directories will get a 403 error.',
-    choices: Object.fromEntries(served.map(path => [path, path])),
-    isMany: true,
-    default: served.filter(path => /(^|\/)(uploads?|media|images?|avatars)(\/|$)/.test(path)).join(' '),
-  }
 }
 
 /** Asks how the database gets its tables. @param known the command that the repository or its framework declares */

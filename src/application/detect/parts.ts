@@ -15,7 +15,7 @@ import {
   workspaceBuildsFor,
   workspaceOf,
 } from './languages.ts'
-import { declaredBy, limitReplicas, migrationOf, needsOf, publicDataQuestion } from './needs.ts'
+import { declaredBy, limitReplicas, migrationOf, needsOf } from './needs.ts'
 import type { Part } from './plan.ts'
 import type { Project } from './project.ts'
 import { envFor } from './variables.ts'
@@ -394,10 +394,7 @@ async function addProcess(
   const data = service['data'] && true
   if (data) {
     draft.comment(name, 'data', DATA_COMMENT)
-    const question = plan.publicData ? undefined : publicDataQuestion(service['php'], needs.data ?? [])
-    service['public_data'] = question
-      ? unlessEmpty(wordsOf(await draft.ask(question)))
-      : plan.publicData
+    service['public_data'] = plan.publicData
     draft.comment(name, 'public_data', 'Anyone can download these files.')
     service['executable_data'] = plan.executableData
   } else if (isWorker) service['scale'] = 1

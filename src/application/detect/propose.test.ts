@@ -316,12 +316,13 @@ test.each([
   expect(secrets['SHOP_APP_KEY']).toMatch(/^base64:.{43}=$/)
 })
 
-test('the uploads of plain PHP are public, and its other data is not', async () => {
-  const { web } = await offerFor({
+test('a directory is not published only because it is called "uploads" (P33)', async () => {
+  const { web, open } = await offerFor({
     'index.php': '',
     '.env.example': 'UPLOAD_DIR=uploads\nDATA_DIR=data',
   })
-  expect(web).toMatchObject({ data: ['uploads', 'data'], public_data: ['uploads'] })
+  expect(web).toMatchObject({ data: ['uploads', 'data'], public_data: undefined })
+  expect(open).toBe('')
 })
 
 test('WordPress serves its uploads, and runs the plugins that it installs', async () => {

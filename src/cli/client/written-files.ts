@@ -2,13 +2,7 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { posix } from 'node:path'
 import { isMap, parseDocument } from 'yaml'
-import {
-  APPLICATION_FILE,
-  type ApplicationSpec,
-  labelOf,
-  publicDataQuestion,
-  wordsOf,
-} from '../../application/index.ts'
+import { APPLICATION_FILE, type ApplicationSpec, labelOf, wordsOf } from '../../application/index.ts'
 import { formatBytes, groupBy, joinNames } from '../../base/tools/index.ts'
 import { type Remark, writtenPathText } from '../../deploy/index.ts'
 import {
@@ -30,6 +24,7 @@ const PATHS_SHOWN_MAX = 12
 const PLAIN_PATH = /^(?!.*\.\.)[\w~./@+-]*\w$/
 
 const CODE = /\.([cm]?[jt]sx?|py|rb|php|sh|jar)$/
+const UPLOADS = /(^|\/)(uploads?|media|images?|avatars)(\/|$)/
 const IMAGE = /\.(avif|gif|jpe?g|png|svg|webp)$/i
 
 export function isAboutWrittenFiles<T extends Remark>(remark: T): remark is T & Found {
@@ -177,18 +172,40 @@ async function settingsFor(
     ...added,
     ...inside.map(path => posix.relative(service.settings.cwd ?? '.', path)),
   ]
-  const question = publicDataQuestion(service.php, candidates)
-  // A name such as "uploads" isn't enough to publish a directory by default, because it may hold private documents.
-  const images = kept
-    .map(({ example }) => posix.relative(service.settings.cwd ?? '.', example))
-    .filter(path => IMAGE.test(path))
-  const likely = wordsOf(question?.default ?? '').filter(path =>
-    images.some(image => isWithin(path, image)),
-  )
-  const served = question ? wordsOf(await ask({ ...question, default: likely.join(' ') })) : []
+  const examples = kept.map(({ example }) => posix.relative(service.settings.cwd ?? '.', example))
+  const served = await askForPublicData(service.php, candidates, examples)
   return {
     ...(kept.length > 0 && { [replica === PROCESSES ? 'data' : 'volumes']: keep, hosts: [host] }),
     ...(served.length > 0 && { public_data: [...(service.publicData ?? []), ...served] }),
     ...(ephemeral.length > 0 && { ephemeral: advise(ephemeral)?.ephemeral ?? [] }),
   }
+}
+
+/**
+ * Asks which of the kept directories users may download from, because Apache serves no data by default.
+ * @param root the directory that a `php` service serves. Nothing is asked for other services
+ * @param examples one file from each kept path
+ */
+async function askForPublicData(
+  root: string | undefined,
+  candidates: readonly string[],
+  examples: readonly string[],
+): Promise<string[]> {
+  if (root === undefined) return []
+  const directories = candidates.filter(
+    path => isWithin(root, path) && !path.startsWith('~') && !posix.basename(path).includes('.'),
+  )
+  if (directories.length === 0) return []
+  // A name such as "uploads" isn't enough to publish a directory by default, because it may hold private documents.
+  const images = examples.filter(path => IMAGE.test(path))
+  const likely = directories.filter(
+    path => UPLOADS.test(path) && images.some(image => isWithin(path, image)),
+  )
+  const answer = await ask({
+    text: 'Which of these directories contain files that anyone may download by URL, such as uploaded images? Never select a directory that contains a database or passwords. Links to files in the other directories will get a 403 error.',
+    choices: Object.fromEntries(directories.map(path => [path, path])),
+    isMany: true,
+    default: likely.join(' '),
+  })
+  return wordsOf(answer)
 }
