@@ -136,6 +136,12 @@ const ROWS: Record<string, Row> = {
     says: 'web: changed (the build)',
   },
   'a removal builds nothing': { command: { kind: 'remove' }, steps: ALL },
+  'removing an application lists its database among the removed services': {
+    before: [db()],
+    command: { ...db(), kind: 'remove' },
+    steps: ALL,
+    says: 'this deploy removes web, db',
+  },
   'a clean start stops only after the release is stored': {
     command: { isClean: true },
     steps: 'build c, store a b c, stop, switch',

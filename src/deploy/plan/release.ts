@@ -55,7 +55,10 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
     }
   }
   // A rollback leaves the databases as they are, and a deploy asks before it stops one.
-  const databases = members.flatMap(({ agent }) => agent.running?.databases ?? []).map(shortNameOf)
+  const databases =
+    intent.kind === 'remove'
+      ? []
+      : members.flatMap(({ agent }) => agent.running?.databases ?? []).map(shortNameOf)
   const services = [...removed].filter(
     name =>
       !databases.includes(name) && !target.origin?.services.some(service => service.name === name),
