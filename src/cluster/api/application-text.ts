@@ -47,7 +47,7 @@ export function deployOrigin({ commit, release, user, atMs }: ReportDeploy, nowM
 
 /** Returns a text such as `done on web-1 2 h ago, took 40 s`. */
 export function lastRunText({ last }: ScheduleReport, nowMs: number): string {
-  if (last === undefined) return 'no run yet'
+  if (last === undefined) return 'none recorded'
   const { state, host, startMs, endMs, result } = last
   const age = formatAge(nowMs - startMs)
   if (state === 'running') return `running on ${host} for ${age}`

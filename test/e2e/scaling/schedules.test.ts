@@ -110,7 +110,7 @@ test.concurrent('a failed run reaches notify, and a run by hand ends the alert',
   const host = startHost(tier, 2, { schedule: FAR_AWAY })
   await eventually(
     () => tier.ask(balancer, 'status'),
-    text => /^backup +\d.*no run yet$/m.test(text),
+    text => /^backup +\d.*none recorded$/m.test(text),
   )
   expect(await tier.ask(host, 'why', 'backup')).toContain('backup is a scheduled job')
 
@@ -202,7 +202,7 @@ test('deploys start no run, and let one finish in its release; --clean ends it',
     return muster('deploy', '--canary-time', '0', ...more)
   }
   expect(await deploy('v1')).toContain('prepared v1')
-  expect(await muster('status')).toMatch(/^report +\d.*no run yet$/m)
+  expect(await muster('status')).toMatch(/^report +\d.*none recorded$/m)
   expect(await muster('run', 'report', '--', 'id', '-un')).toContain('muster-shop')
 
   writeFileSync(hold, '')

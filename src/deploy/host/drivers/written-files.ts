@@ -227,10 +227,12 @@ async function saveData(place: DataPlace, saved: Saved, { onLine }: Leaving): Pr
   const { paths } = saved
   const names = `${paths
     .slice(0, 5)
-    .map(path => printable(path || '.'))
+    .map(path => printable(path || "the application's directory"))
     .join(', ')}${paths.length > 5 ? ', and more' : ''}`
   const command = shell`muster volumes export ${snapshot.volume} DIRECTORY --snapshot ${shortIdOf(snapshot)}`
-  onLine(`set aside ${names}. To retrieve these files, run: ${command}`)
+  onLine(
+    `saved the files that were written outside the volumes (${names}). To retrieve them, run: ${command}`,
+  )
 }
 
 /** These files are probably worthless, so a failure keeps neither the layer nor the container. */
