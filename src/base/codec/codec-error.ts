@@ -6,8 +6,9 @@ export class CodecError extends MusterError {
 }
 
 /**
- * The input ended inside a value. If the input is a packet, it is invalid. If it is a stream,
- * the rest can still arrive: decode again after at least `bytesMissing` more bytes.
+ * Thrown when the input ends in the middle of a value. For a packet, this means that the packet is
+ * invalid. For a stream, the rest may still arrive, so decode again once at least `bytesMissing` more
+ * bytes are available.
  */
 export class NeedMoreError extends CodecError {
   override readonly code = 'CODEC_NEED_MORE'

@@ -242,8 +242,8 @@ test('LZW works when the code width changes and when the code table is full', ()
 })
 
 test('LZW data that never clears its full table is decompressed completely', () => {
-  // Each literal defines a code until 4095, the last one. Later codes have twelve bits and
-  // define nothing.
+  // Each literal adds a code to the table, up to the last code, 4095. After that, codes are twelve bits
+  // wide and add nothing to the table.
   const out: number[] = []
   let [bits, bitCount, width, hi] = [0, 0, 9, 257]
   const write = (code: number) => {
@@ -300,8 +300,8 @@ function missingBytes(read: () => unknown): number {
 }
 
 /**
- * Puts decoded and original values into the same form: bytes as hex, whole numbers as bigint,
- * maps as sorted entries.
+ * Normalizes a decoded value so that it can be compared with the original: bytes become hex, integers
+ * become bigints, and maps become sorted entries.
  */
 function plain(value: Decoded): unknown {
   if (value instanceof Raw) return hex(value.bytes)

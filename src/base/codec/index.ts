@@ -1,11 +1,12 @@
 /**
- * Encodes and decodes bytes.
+ * Encodes and decodes the binary formats that gossip uses.
  *
- * - msgpack in the two dialects of Serf. RPC responses use the new one. Cluster messages use
- *   the old one, without the formats str8 and bin.
- * - LZW, with the same bytes as Go's compress/lzw.
+ * - msgpack, in both of Serf's dialects. RPC responses use the new dialect. Cluster messages use the
+ *   old one, which lacks the str8 and bin formats.
+ * - LZW, producing the same bytes as Go's compress/lzw.
  *
- * Decoders throw a `CodecError` for invalid bytes. Depth, length and number of values are limited.
+ * Decoders throw a `CodecError` for invalid input. They limit the nesting depth, the length and the
+ * number of values.
  */
 export { CodecError, ifValid, NeedMoreError } from './codec-error.ts'
 export { lzwCompress, lzwDecompress } from './lzw.ts'

@@ -1,7 +1,7 @@
 /**
- * LZW as Go's compress/lzw writes it with the order LSB and 8-bit literals. GIF uses the same
- * format, but splits the data into blocks and writes the code size first. Codes have 9 to 12
- * bits.
+ * LZW compression that is compatible with Go's compress/lzw, using LSB order and 8-bit literals. Codes
+ * are 9 to 12 bits wide. GIF uses the same format, except that it writes the code size first and splits
+ * the data into blocks.
  */
 import { CodecError } from './codec-error.ts'
 
@@ -10,10 +10,10 @@ const END_CODE = 257
 const WIDTH_MIN = 9
 const WIDTH_MAX = 12
 const CODES = 1 << WIDTH_MAX
-/** Maximum size of the hash table. Four slots for each code avoid collisions. */
+/** The maximum size of the hash table. Four slots per code keep collisions rare. */
 const SLOTS_MAX = CODES * 4
 
-/** Compresses to the same bytes as Go, so that tests can rebuild recorded packets. */
+/** Compresses data. The output is identical to Go's, so that tests can rebuild recorded packets. */
 export function lzwCompress(bytes: Uint8Array): Uint8Array {
   const out = new BitWriter(bytes.length)
   out.write(CLEAR_CODE, WIDTH_MIN)
@@ -21,8 +21,8 @@ export function lzwCompress(bytes: Uint8Array): Uint8Array {
     out.write(END_CODE, WIDTH_MIN)
     return out.finish()
   }
-  // A hash table: the key is a prefix code and the next byte, and the value is the code for
-  // both. A slot holds `key << 12 | code`. A free slot holds 0.
+  // `slots` is a hash table that maps a prefix code plus the next byte to the code for that sequence.
+  // An occupied slot holds `key << 12 | code`, and a free slot holds 0.
   const slots = new Int32Array(slotCount(bytes.length))
   let width = WIDTH_MIN
   let newestCode = END_CODE
@@ -59,16 +59,16 @@ export function lzwCompress(bytes: Uint8Array): Uint8Array {
 }
 
 /**
- * Decompresses. Bytes after the end code are ignored, as in Go.
- * @param bytesMax maximum length of the result, because a few bytes can decompress to very
- * many
- * @throws CodecError if a code is undefined, the end code is missing, or the result is too
- * long
+ * Decompresses data. As in Go, any bytes after the end code are ignored.
+ * @param bytesMax the maximum length of the result. The limit is needed because a small input can
+ *   decompress to a huge output
+ * @throws CodecError if a code is undefined, the end code is missing, or the result is too long
  */
 export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array {
   let out = new Uint8Array(Math.min(bytesMax, Math.max(256, bytes.length * 3)))
   let length = 0
-  // A code above END_CODE repeats bytes of `out`: `lengths[code]` bytes from `starts[code]`.
+  // A code above `END_CODE` stands for bytes that are already in `out`: `lengths[code]` bytes, starting
+  // at `starts[code]`.
   const starts = new Uint32Array(CODES)
   const lengths = new Uint16Array(CODES)
   let newCode = END_CODE
@@ -109,7 +109,7 @@ export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array {
     }
     if (code < CLEAR_CODE) out[length] = code
     else {
-      // Byte by byte, because the source and the copy can overlap.
+      // Copy one byte at a time, because the source and destination ranges can overlap.
       const start = starts[code] as number
       for (let i = 0; length + i < end; i++) out[length + i] = out[start + i] as number
     }
@@ -121,14 +121,20 @@ export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array {
   }
 }
 
-/** Returns the size of the hash table for an input, as a power of two. Short packets need few slots. */
+/**
+ * Returns the number of hash table slots for an input of `bytes` bytes, as a power of two. Short
+ * packets need only a small table.
+ */
 function slotCount(bytes: number): number {
   let slots = 256
   while (slots < 4 * bytes && slots < SLOTS_MAX) slots *= 2
   return slots
 }
 
-/** Finds the slot that holds the key, or the free slot for it. */
+/**
+ * Returns the index of the slot that holds the key, or of the free slot in which the key should be
+ * stored.
+ */
 function findSlot(slots: Int32Array, key: number): number {
   const mask = slots.length - 1
   let slot = (Math.imul(key, 0x9e3779b1) >>> 12) & mask // Knuth's multiplicative hash

@@ -4,17 +4,19 @@ import { asBuffer, textFromBytes } from './text.ts'
 import { type Decoded, Float64, Raw } from './values.ts'
 
 /**
- * Maximum number of values in a message. It is enough for the state of a cluster with 50,000 members.
- * The limit protects the memory: an empty map is one byte in a message, but 200 bytes when decoded.
+ * The maximum number of values in a message, which is enough for the state of a cluster with 50,000
+ * members. The limit bounds memory use, because an empty map takes one byte in a message but 200 bytes
+ * once decoded.
  */
 const VALUES_MAX = 1 << 18
 
 /**
- * Decodes the value at `offset`. Reads msgpack's old dialect, which has no type for bytes, and
- * the new one. Text and bytes share the memory of the input.
- * @returns the value, and the position after it
- * @throws NeedMoreError if the input ends inside the value; CodecError for extension types,
- * for keys that are neither strings nor integers, and for too many levels or values
+ * Decodes the msgpack value at `offset`. It supports both the new dialect and the old one, which has no
+ * binary type. Decoded strings and byte arrays share memory with the input.
+ * @returns the value, and the offset just after it
+ * @throws NeedMoreError if the input ends in the middle of the value
+ * @throws CodecError for extension types, for keys that are neither strings nor integers, and for
+ *   values that are too deeply nested or too numerous
  */
 export function decodeMsgpack(bytes: Uint8Array, offset = 0): { value: Decoded; end: number } {
   const reader = new MsgpackReader(bytes, offset)
@@ -22,7 +24,9 @@ export function decodeMsgpack(bytes: Uint8Array, offset = 0): { value: Decoded; 
   return { value, end: reader.position }
 }
 
-/** Reads values one after the other. The first byte of a value, its `head`, gives the type. */
+/**
+ * Reads consecutive msgpack values. The first byte of each value, called `head`, determines its type.
+ */
 export class MsgpackReader {
   /** Where the next value starts. */
   position: number
@@ -50,7 +54,10 @@ export class MsgpackReader {
     return items
   }
 
-  /** Skips a scalar, or the header of an array or map. @returns the number of values inside */
+  /**
+   * Skips a scalar, or just the header of an array or map.
+   * @returns the number of values in the array or map, including keys, or 0 for a scalar
+   */
   skipWithoutChildren(): number {
     const head = this.#readByte()
     const children = this.#readChildCount(head)
@@ -67,7 +74,7 @@ export class MsgpackReader {
     if (length < 0) return this.#readInteger(head)
     const bytes = this.#readBytes(length)
     const isBinary = head >= 0xc4 && head <= 0xc6
-    return isBinary ? bytes : new Raw(bytes) // the old dialect also writes bytes as text
+    return isBinary ? bytes : new Raw(bytes) // the old dialect also encodes binary data as strings
   }
 
   #readKey(): string {
@@ -76,11 +83,15 @@ export class MsgpackReader {
     if (length < 0) return String(this.#readInteger(head))
     const start = this.#take(length)
     const key = this.#bytes.toString('utf8', start, this.position)
-    // U+FFFD stands for an invalid byte. The exact way is slower.
+    // U+FFFD indicates an invalid byte. Only then use `textFromBytes`, which preserves such bytes but
+    // is slower.
     return key.includes('\ufffd') ? textFromBytes(this.#bytes.subarray(start, this.position)) : key
   }
 
-  /** Reads the length of a text or byte string. @returns −1 for any other type */
+  /**
+   * Reads the length of a string or byte array.
+   * @returns −1 for any other type
+   */
   #readStringLength(head: number): number {
     if ((head & 0xe0) === 0xa0) return head & 0x1f
     if (head === 0xd9 || head === 0xc4) return this.#readByte()
@@ -124,7 +135,7 @@ export class MsgpackReader {
     return new Uint8Array(this.#bytes.buffer, this.#bytes.byteOffset + start, length)
   }
 
-  /** Moves past the next `length` bytes. @returns where they start */
+  /** Advances past the next `length` bytes, and returns the position at which they start. */
   #take(length: number): number {
     this.#requireBytes(length)
     const start = this.position

@@ -2,17 +2,22 @@ import { CodecError } from './codec-error.ts'
 import { textToBytes } from './text.ts'
 import { Float64, type MsgpackValue } from './values.ts'
 
-/** Version of msgpack. The old one lacks the formats str8 and bin: it writes bytes as text. */
+/**
+ * The version of the msgpack format. The old dialect lacks the str8 and bin formats, so it encodes
+ * binary data as strings.
+ */
 export type Dialect = 'old' | 'new'
 
 /** Maximum depth of nested values. Serf's messages have at most 6 levels. */
 export const DEPTH_MAX = 32
 
 /**
- * Encodes a value as msgpack. The keys of an object are sorted, as in Go's codecs. The keys
- * of a `Map` keep their order. Undefined fields of an object are left out.
- * @param messageType is written as one byte before the value, as in Serf's cluster messages
- * @throws CodecError for numbers that cannot be written exactly, and for more than 32 levels
+ * Encodes a value as msgpack. An object's keys are sorted, as in Go's codecs, and its undefined fields
+ * are omitted. The keys of a `Map` keep their order.
+ * @param messageType if given, is written as a single byte before the value, as in Serf's cluster
+ *   messages
+ * @throws CodecError if a number cannot be encoded exactly, or if the value is nested more than 32
+ *   levels deep
  */
 export function encodeMsgpack(value: MsgpackValue, dialect: Dialect, messageType?: number): Uint8Array {
   const writer = new MsgpackWriter(dialect)
@@ -21,7 +26,10 @@ export function encodeMsgpack(value: MsgpackValue, dialect: Dialect, messageType
   return writer.finish()
 }
 
-/** The formats of integers: first byte, number of bytes that follow, minimum and maximum. */
+/**
+ * The integer formats. Each row lists the first byte, the number of bytes that follow, the minimum
+ * value and the maximum value.
+ */
 const INTEGER_FORMATS = [
   [0xcc, 1, 0, 0xff],
   [0xcd, 2, 0, 0xffff],
@@ -34,9 +42,9 @@ const INTEGER_FORMATS = [
 ] as const
 
 /**
- * The header of a text, byte string, array or map. Up to the size `shortMax`, the header is
- * the single byte `short + size`. A larger size follows in one byte after `head8`, in two
- * bytes after `head16`, or in four bytes after `head16 + 1`.
+ * Describes how the header of a string, byte array, array or map encodes its size. A size up to
+ * `shortMax` is encoded as the single byte `short + size`. A larger size is encoded as `head8` followed
+ * by one byte, `head16` followed by two bytes, or `head16 + 1` followed by four bytes.
  */
 interface SizedFormat {
   readonly short: number

@@ -1,10 +1,11 @@
 import { isUtf8 } from 'node:buffer'
 
 /**
- * Decodes UTF-8 text. Different bytes always give different text, even if they are not valid
- * UTF-8, because peers compare names as bytes. An invalid byte becomes a lone surrogate,
- * U+DC80 to U+DCFF. `textToBytes` turns it back into the byte (Python's surrogateescape, PEP
- * 383).
+ * Decodes UTF-8 without losing information. Different bytes always produce different strings, even if
+ * they aren't valid UTF-8, because peers compare names byte by byte.
+ *
+ * An invalid byte becomes a lone surrogate from U+DC80 to U+DCFF, which `textToBytes` converts back to
+ * the original byte (Python's surrogateescape, PEP 383).
  */
 export function textFromBytes(bytes: Uint8Array): string {
   const buffer = asBuffer(bytes)
@@ -18,7 +19,7 @@ export function textFromBytes(bytes: Uint8Array): string {
   return text
 }
 
-/** Encodes text as UTF-8, and restores the bytes that `textFromBytes` escaped. */
+/** Encodes a string as UTF-8, restoring any invalid bytes that `textFromBytes` escaped. */
 export function textToBytes(text: string): Buffer {
   if (!ESCAPED.test(text)) return Buffer.from(text)
   // latin1 writes only the low byte of each surrogate, which is the escaped byte.
@@ -27,9 +28,12 @@ export function textToBytes(text: string): Buffer {
   )
 }
 
-const ESCAPED = /([\udc80-\udcff]+)/u // with the group, `split` also returns the escaped parts
+const ESCAPED = /([\udc80-\udcff]+)/u // the capture group makes `split` return the escaped parts too
 
-/** Returns the bytes of the character at this position. Undefined if they are not UTF-8. */
+/**
+ * Returns the bytes of the UTF-8 character that starts at `position`, or undefined if no valid
+ * character starts there.
+ */
 function characterAt(bytes: Buffer, position: number): Buffer | undefined {
   for (let length = 1; length <= 4; length++) {
     const character = bytes.subarray(position, position + length)
@@ -38,12 +42,15 @@ function characterAt(bytes: Buffer, position: number): Buffer | undefined {
   return undefined
 }
 
-/** Joins byte strings. Returns a plain `Uint8Array`, because `slice` of a `Buffer` does not copy. */
+/**
+ * Concatenates byte arrays. The result is a plain `Uint8Array` rather than a `Buffer`, because
+ * `Buffer`'s `slice` method doesn't copy.
+ */
 export function concat(parts: readonly Uint8Array[]): Uint8Array {
   return new Uint8Array(Buffer.concat(parts))
 }
 
-/** Returns a `Buffer` for the same memory, because its methods are faster. */
+/** Returns a `Buffer` that shares memory with `bytes`, because `Buffer`'s methods are faster. */
 export function asBuffer(bytes: Uint8Array): Buffer {
   return Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 }

@@ -2,22 +2,28 @@ import { CodecError, NeedMoreError } from './codec-error.ts'
 import { MsgpackReader } from './msgpack-reader.ts'
 
 /**
- * Finds where each msgpack value in a byte stream ends, because the messages of Serf's RPC
- * have no length field. Each scan begins where the last one stopped, so many short chunks cost
- * no more than a long one.
+ * Splits a byte stream into msgpack values. This is needed because Serf's RPC messages have no length
+ * field. Each scan resumes where the previous one stopped, so many short chunks cost no more than a
+ * single long one.
  */
 export class ValueScanner {
   readonly #valueBytesMax: number
   #buffer: Buffer = Buffer.alloc(0)
-  /** The bytes from `#start` to `#end` have not been taken yet. */
+  /** The bytes from `#start` to `#end` have been received, but not yet returned by `take`. */
   #start = 0
   #end = 0
   /** Number of bytes of the current value that were already scanned. */
   #scanned = 0
-  /** Number of values that must still be scanned: the current value, then those inside it. */
+  /**
+   * The number of values that remain to be scanned. It starts at 1 for the top-level value, and grows
+   * as nested values are found.
+   */
   #valuesToScan = 1
 
-  /** @param valueBytesMax the maximum size of a value. It is checked only while a value is incomplete */
+  /**
+   * @param valueBytesMax the maximum size of a value in bytes. It is only enforced while a value is
+   *   incomplete
+   */
   constructor(valueBytesMax: number) {
     this.#valueBytesMax = valueBytesMax
   }
@@ -33,9 +39,10 @@ export class ValueScanner {
   }
 
   /**
-   * Removes the next value from the stream.
-   * @returns the value's bytes; undefined if some are still missing
-   * @throws CodecError if the value is not msgpack or is too long. Then stop using the scanner
+   * Removes the next complete value from the stream.
+   * @returns the value's bytes, or undefined if the value is still incomplete
+   * @throws CodecError if the value is not valid msgpack or is too long. Don't use the scanner after
+   *   that
    */
   take(): Uint8Array | undefined {
     const pending = this.#buffer.subarray(this.#start, this.#end)
@@ -43,7 +50,7 @@ export class ValueScanner {
     try {
       while (this.#valuesToScan > 0) {
         const valuesInside = reader.skipWithoutChildren()
-        this.#valuesToScan += valuesInside - 1 // 1 for the skipped value itself
+        this.#valuesToScan += valuesInside - 1 // subtract 1 for the value that was just skipped
         this.#scanned = reader.position
       }
     } catch (cause) {

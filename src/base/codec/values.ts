@@ -1,7 +1,7 @@
 import { CodecError } from './codec-error.ts'
 import { textFromBytes } from './text.ts'
 
-/** A number that is encoded as a 64-bit float, even if it is whole. */
+/** A number that is encoded as a 64-bit float, even if it is an integer. */
 export class Float64 {
   readonly value: number
   constructor(value: number) {
@@ -9,7 +9,10 @@ export class Float64 {
   }
 }
 
-/** Text or bytes: msgpack's old dialect has one format for both. The caller knows the type. */
+/**
+ * A decoded value that is either a string or binary data. The old msgpack dialect uses one format for
+ * both, so only the caller knows which it is.
+ */
 export class Raw {
   readonly bytes: Uint8Array
   constructor(bytes: Uint8Array) {
@@ -21,7 +24,10 @@ export class Raw {
   }
 }
 
-/** A value that can be encoded. A `number` must be whole: use `Float64` for fractions. */
+/**
+ * A value that can be encoded as msgpack. A `number` must be an integer, so use `Float64` for
+ * fractions.
+ */
 export type MsgpackValue =
   | null
   | undefined
@@ -36,8 +42,8 @@ export type MsgpackValue =
   | { readonly [key: string]: MsgpackValue }
 
 /**
- * A decoded value. A `number` is whole: floats are `Float64`. Integers beyond ±2^53 are
- * bigint.
+ * A decoded msgpack value. A `number` is always an integer, because floats are decoded as `Float64`.
+ * Integers beyond ±2^53 are decoded as `bigint`.
  */
 export type Decoded =
   | null
@@ -53,12 +59,15 @@ export type Decoded =
 /** The value of a key in a decoded msgpack map. Undefined if the key is absent. */
 export type Field = Decoded | undefined
 
-/** True for nil and for an absent field. As in Go, both are read as zero, false or empty. */
+/** Returns true if a field is nil or absent. As in Go, such a field is read as zero, false or empty. */
 export function isNil(field: Field): field is null | undefined {
   return field === null || field === undefined
 }
 
-/** Reads text. @throws CodecError for any type except text, bytes and nil */
+/**
+ * Reads a field as a string.
+ * @throws CodecError for any type other than a string, binary data or nil
+ */
 export function asText(field: Field): string {
   if (field instanceof Raw) return field.text
   if (field instanceof Uint8Array) return textFromBytes(field)
@@ -66,7 +75,10 @@ export function asText(field: Field): string {
   throw new CodecError('expected a string')
 }
 
-/** Reads bytes in any format that Go accepts. The result may share the input's memory. */
+/**
+ * Reads a field as bytes, accepting every format that Go accepts. The result may share memory with the
+ * input.
+ */
 export function asBytes(field: Field): Uint8Array {
   if (field instanceof Raw) return field.bytes
   if (field instanceof Uint8Array) return field
@@ -86,7 +98,7 @@ export function asUint(field: Field, max = Number.MAX_SAFE_INTEGER): number {
   throw new CodecError(`expected an integer from 0 to ${max}`)
 }
 
-/** Reads a whole number from 0 to 2^64 − 1, such as a Lamport time. */
+/** Reads an integer from 0 to 2^64 − 1, such as a Lamport time. */
 export function asBigUint(field: Field): bigint {
   if (isNil(field)) return 0n
   if ((typeof field === 'number' || typeof field === 'bigint') && field >= 0) return BigInt(field)

@@ -12,7 +12,7 @@ import {
   type MsgpackValue,
 } from './values.ts'
 
-/** `T`, but each field that can be undefined can also be absent. */
+/** The same as `T`, except that every field that can be undefined is optional. */
 type WithOptionalFields<T> = {
   readonly [K in keyof T as undefined extends T[K] ? never : K]: T[K]
 } & {
@@ -26,8 +26,8 @@ export interface WireType<T> {
 }
 
 /**
- * The wire type of a record. `encode` returns a plain object, so that a caller can merge two records
- * into one map.
+ * The wire type of a record. Its `encode` returns a plain object, so that a caller can merge two
+ * records into one map.
  */
 interface RecordType<T> extends WireType<T> {
   readonly encode: (value: T) => { [name: string]: MsgpackValue }
@@ -66,7 +66,10 @@ export function optional<T>(type: WireType<T>): WireType<T | undefined> {
   }
 }
 
-/** Makes a type whose field is left out if it is undefined. In contrast, `optional` writes nil. */
+/**
+ * Returns a wire type that omits the field if its value is undefined. In contrast, `optional` writes
+ * nil.
+ */
 export function omittable<T>(type: WireType<T>): WireType<T | undefined> {
   return {
     encode: value => (value === undefined ? undefined : type.encode(value)),
@@ -74,15 +77,18 @@ export function omittable<T>(type: WireType<T>): WireType<T | undefined> {
   }
 }
 
-/** Writes nil instead of an empty list or byte string, as Serf does for some fields. */
+/**
+ * Returns a wire type that writes nil instead of an empty list or byte array, as Serf does for some
+ * fields.
+ */
 export function emptyAsNil<T extends { readonly length: number }>(type: WireType<T>): WireType<T> {
   return { encode: value => (value.length === 0 ? null : type.encode(value)), decode: type.decode }
 }
 
 /**
- * A record that is written as a map. When a map is read, unknown fields are ignored. As in
- * Go's codecs, an array can be read as well, if it has the values in the order of `fields`.
- * @param fields msgpack name and type of each field, in the order in which Serf declares them
+ * Returns the wire type of a record, which is encoded as a map. Decoding ignores unknown fields. As in
+ * Go's codecs, it also accepts an array that has the values in the order of `fields`.
+ * @param fields the msgpack name and wire type of each field, in the order in which Serf declares them
  */
 export function record<T extends object>(
   fields: { readonly [K in keyof T]: readonly [name: string, type: WireType<T[K]>] },

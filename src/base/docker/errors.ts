@@ -1,11 +1,14 @@
 import { MusterError } from '../tools/index.ts'
 
-/** The engine's socket is missing or forbidden, or the engine gives no usable response. */
+/**
+ * Thrown when Docker's socket is missing or inaccessible, or when Docker doesn't send a usable
+ * response.
+ */
 export class EngineUnreachableError extends MusterError {
   readonly code = 'DOCKER_UNREACHABLE'
 }
 
-/** The engine has refused a request. */
+/** Thrown when Docker rejects a request. */
 export class EngineError extends MusterError {
   readonly code = 'DOCKER_REFUSED'
   /** The HTTP status, such as 404 for an image or a container that does not exist. */

@@ -1,6 +1,6 @@
 /**
- * docker: talks to a container engine over its socket, through Docker's HTTP API. Works with Docker
- * 20.10 or later, and with Podman.
+ * Talks to Docker over its socket, using Docker's HTTP API. Works with Docker 20.10 or later, and with
+ * Podman.
  */
 export * from './responses.ts'
 export { DockerClient } from './drivers/client.ts'

@@ -1,25 +1,32 @@
 /** A piece of a container's output, usually one line. */
 export interface LogFrame {
-  /** When the piece was written, with nanoseconds, such as `2026-12-21T22:51:28.123456789Z`. */
+  /**
+   * The time at which the output was written, with nanosecond precision, such as
+   * `2026-12-21T22:51:28.123456789Z`.
+   */
   readonly at: string
-  /** Ends with a newline, unless a line has more than 16 KiB. Then the next frame continues it. */
+  /**
+   * The output, which normally ends with a newline. A line longer than 16 KiB is continued in the next
+   * frame.
+   */
   readonly bytes: Buffer
 }
 
 const HEADER_BYTES = 8
-/**
- * The maximum size of a frame. Real frames are much smaller, because the engine splits lines at 16 KiB.
- */
+/** The maximum size of a frame. Real frames are much smaller, because Docker splits lines at 16 KiB. */
 const FRAME_BYTES_MAX = 1 << 20
 
 /**
- * Decodes the response of `/containers/ID/logs` with `timestamps=1`. Each frame has a header: the stream's
- * number, three zeros, and the length as four bytes, the highest first.
+ * Decodes the response of `/containers/ID/logs` with `timestamps=1`. Each frame starts with a header
+ * that consists of the stream number, three zero bytes, and the length as a 32-bit big-endian integer.
  */
 export class LogDecoder {
   #pending = Buffer.alloc(0)
 
-  /** @throws RangeError if the bytes are not such frames */
+  /**
+   * Adds a chunk of the response, and returns the frames that are now complete.
+   * @throws RangeError if the data isn't in Docker's log format
+   */
   push(chunk: Buffer): LogFrame[] {
     let rest = Buffer.concat([this.#pending, chunk])
     const frames: LogFrame[] = []

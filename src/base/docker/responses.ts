@@ -1,10 +1,10 @@
 /**
- * Schemas for the fields that Muster uses in the engine's responses, with the engine's own names. The
- * engine is written in Go, so an empty list or map can be `null`.
+ * Schemas for the fields of Docker's responses that Muster uses, under Docker's own field names.
+ * Because Docker is written in Go, an empty list or map can be `null`.
  */
 import * as z from 'zod'
 
-/** An id from the engine. It must be hexadecimal, because Muster puts it into the paths of requests. */
+/** An ID assigned by Docker. It must be hexadecimal, because Muster inserts it into request paths. */
 const Id = z.string().regex(/^[0-9a-f]+$/)
 const Address = z.object({ IPAddress: z.string().optional() })
 const NetworkSettings = Address.extend({ Networks: z.record(z.string(), Address).nullish() }).nullish()
@@ -50,7 +50,7 @@ export const InspectedImage = z.object({
 })
 export type InspectedImage = z.output<typeof InspectedImage>
 
-/** One run of a health check. */
+/** The result of one run of a health check. */
 const CheckResult = z.object({ ExitCode: z.int(), Output: z.string() })
 export type CheckResult = z.output<typeof CheckResult>
 
@@ -74,7 +74,7 @@ export const InspectedContainer = z.object({
     .nullish()
     .transform(all => all ?? []),
   State: z.object({
-    /** The year is 1 before the first start. */
+    /** If the container has never been started, this timestamp is in the year 1. */
     StartedAt: z.string().default(''),
     Running: z.boolean(),
     Pid: z.int(),
@@ -110,7 +110,7 @@ export const InspectedVolume = z.object({
   Options: AnyMap,
 })
 
-/** A service of Swarm. */
+/** A Docker Swarm service. */
 export const ListedService = z.object({
   Spec: z.object({
     Name: z.string(),

@@ -2,7 +2,8 @@ import { RECORD_BYTES_MAX } from './line.ts'
 import type { EventLogEntry, PoolServer, ReceiptEntry } from './records.ts'
 
 /**
- * Limits for lists and texts in a long record, tried in this order until it is short enough.
+ * Increasingly strict limits for the lists and strings in an oversized record. They are tried in order
+ * until the record is small enough.
  */
 const LIMITS: readonly (readonly [items: number, characters: number])[] = [
   [256, 1000],
@@ -10,26 +11,32 @@ const LIMITS: readonly (readonly [items: number, characters: number])[] = [
   [16, 200],
   [4, 100],
 ]
-/** Objects that are nested deeper are replaced by `…`. */
+/** Objects that are nested deeper than this are replaced by `…`. */
 const DEPTH_MAX = 6
 /** The bytes reserved for the fields that a record adds to its entry, such as index and time. */
 const HEAD_BYTES = 1024
 const BODY_BYTES_MAX = RECORD_BYTES_MAX - HEAD_BYTES
-/** Maximum size of the changes in one record of a receipt. The other fields get the rest. */
+/**
+ * The maximum size of `changes` in one record of a receipt. The rest of the record is left for the
+ * other fields.
+ */
 const CHANGES_BYTES_MAX = 40 * 1024
 const OTHERS_BYTES_MAX = BODY_BYTES_MAX - CHANGES_BYTES_MAX
-/** Maximum size of one change or server. Longer ones are shortened. */
+/** The maximum size of a single change or server. Larger items are truncated. */
 const ITEM_BYTES_MAX = 8 * 1024
 /**
- * Maximum number of entries in the field `cut`. It holds the full lengths of shortened lists and texts.
+ * The maximum number of entries in a record's `cut` field, which holds the original lengths of
+ * truncated lists and strings.
  */
 const CUTS_MAX = 16
 
 /**
- * Fits an entry into the size limit of records, and returns the body of each record. Most entries fit
- * into one record. In a long entry, lists and texts are cut, and the field `cut` holds their full
- * lengths. A receipt keeps all its changes, because the pools are rebuilt from them. So a receipt can
- * need several records.
+ * Converts an entry into one or more record bodies that respect the size limit. Most entries fit into a
+ * single record unchanged. In an oversized entry, lists and strings are truncated, and the field `cut`
+ * holds their original lengths.
+ *
+ * A receipt keeps all its changes, because the pools are reconstructed from them, so it may be split
+ * across several records.
  */
 export function fitEntry(entry: EventLogEntry): object[] {
   if (bytesOf(entry) <= BODY_BYTES_MAX) return [entry]
@@ -50,7 +57,10 @@ function receiptParts(entry: ReceiptEntry): object[] {
   }))
 }
 
-/** Splits a snapshot's servers into one group for each record. Returns at least one group. */
+/**
+ * Splits a snapshot's servers into groups that each fit into one record. Always returns at least one
+ * group.
+ */
 export function splitServers(servers: readonly PoolServer[]): object[][] {
   return splitItems(servers, BODY_BYTES_MAX)
 }
@@ -60,7 +70,7 @@ function splitItems(items: readonly object[], bytesMax: number): object[][] {
   let groupBytes = 0
   for (const item of items) {
     const short = shorten(item, ITEM_BYTES_MAX)
-    const bytes = bytesOf(short) + 1 // with the comma
+    const bytes = bytesOf(short) + 1 // + 1 for the comma
     if (groupBytes + bytes > bytesMax) {
       groups.push([])
       groupBytes = 0
@@ -71,7 +81,7 @@ function splitItems(items: readonly object[], bytesMax: number): object[][] {
   return groups
 }
 
-/** Cuts long lists and texts if `value` has more than `bytesMax` bytes as JSON. */
+/** Truncates long lists and strings if the JSON form of `value` is larger than `bytesMax` bytes. */
 function shorten(value: object, bytesMax: number): object {
   if (bytesOf(value) <= bytesMax) return value
   for (const [items, characters] of LIMITS) {
@@ -80,13 +90,15 @@ function shorten(value: object, bytesMax: number): object {
     const result = { ...trimmed, cut }
     if (bytesOf(result) <= bytesMax) return result
   }
-  return { cut: { everything: bytesOf(value) } } // no field is kept
+  return { cut: { everything: bytesOf(value) } } // still too large, so drop all fields
 }
 
 interface TrimLimits {
   readonly items: number
   readonly characters: number
-  /** Output: the path and the full length of each list and text that is cut. */
+  /**
+   * Filled in by `trim` with the original length of each truncated list and string, keyed by its path.
+   */
   readonly cut: Record<string, number>
 }
 

@@ -19,13 +19,15 @@ const KINDS: ReadonlySet<string> = new Set([...RECORD_KINDS, 'snapshot'])
 const HEAD = /^[0-9a-f]{8} \{"index":(\d{1,16}),"at":(\d{1,16}),"kind":"([a-z]{1,16})"/
 const HEAD_BYTES_MAX = 100
 
-/** The greatest valid index. It is far below 2 ** 53, so that additions to it are exact. */
+/**
+ * The highest valid index. It is far below 2 ** 53, so that adding to an index never loses precision.
+ */
 export const INDEX_MAX = 2 ** 52
 
 /**
- * Returns the line of a record: the CRC32 of the JSON in hexadecimal, a space, the JSON, a
- * newline.
- * @param record its first keys must be `index`, `at` and `kind`, in this order
+ * Encodes a record as a line, which consists of the JSON's CRC32 in hexadecimal, a space, the JSON and
+ * a newline.
+ * @param record its first keys must be `index`, `at` and `kind`, in that order
  */
 export function encodeLine(record: AnyRecord): Buffer {
   const json = JSON.stringify(record)
@@ -33,7 +35,8 @@ export function encodeLine(record: AnyRecord): Buffer {
 }
 
 /**
- * Reads the first fields of a line without its newline.
+ * Verifies a line's checksum, and reads its first fields without parsing the JSON.
+ * @param line the line without its newline
  * @returns undefined if the line is damaged
  */
 export function readHead(line: Buffer): RecordHead | undefined {
@@ -56,7 +59,10 @@ export function decodeLine(line: Buffer): AnyRecord | undefined {
   }
 }
 
-/** A quick filter that needs no decoding. Returns false if the record certainly lacks the text. */
+/**
+ * Returns false if the record in a line definitely doesn't contain `text`. This is a quick filter that
+ * avoids decoding the line.
+ */
 export function mayContainText(line: Buffer, text: string): boolean {
   return line.includes(JSON.stringify(text).slice(1, -1))
 }

@@ -12,17 +12,18 @@ import type {
 const SERVERS_MAX = 50_000
 
 /**
- * Rebuilds the servers of all pools from records. A snapshot replaces all servers when its
- * last part is read. If a part is missing, the snapshot changes nothing.
+ * Reconstructs the servers of all pools from records. A snapshot replaces all servers once its last
+ * part has been read. If any part is missing, the snapshot is ignored.
  */
 export class Pools {
   #servers = new Map<string, PoolServer>()
   /**
-   * Keys of removed servers, so that `appliedTo` can also remove them from an earlier state.
+   * The keys of the servers that were removed. `appliedTo` needs them to remove those servers from an
+   * earlier state too.
    */
   readonly #removed = new Set<string>()
   #lastAgentEvent: LastAgentEvent | undefined
-  /** The servers of a snapshot whose last part was not read yet. */
+  /** The servers collected so far from a snapshot whose last part hasn't been read yet. */
   #snapshotServers: Map<string, PoolServer> | undefined
   #partsRead = 0
   #isComplete: boolean
@@ -32,7 +33,9 @@ export class Pools {
     this.#isComplete = isComplete
   }
 
-  /** True if no server can be missing: a whole snapshot or all records were read. */
+  /**
+   * True if no server can be missing, because either a complete snapshot or all records have been read.
+   */
   get isComplete(): boolean {
     return this.#isComplete
   }
@@ -111,8 +114,8 @@ export class Pools {
 }
 
 /**
- * Returns the map key of a server. The key uses the address, because the name can change, for example
- * from `web-1` to `web-1:80`.
+ * Returns the map key of a server. The key uses the address rather than the name, because the name can
+ * change, for example from `web-1` to `web-1:80`.
  */
 function keyOf(pool: string, address: string): string {
   return `${pool}\0${address}`

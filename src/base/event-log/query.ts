@@ -7,40 +7,48 @@ const PAGE_BYTES_MAX = 2 * 1024 * 1024
 
 /** Selects records. `sinceMs` and `untilMs` are inclusive, `after` and `before` exclusive. */
 export interface EventLogQuery {
-  /** If set, the page has the oldest records after this index. Default: the newest records. */
+  /**
+   * If set, the page contains the oldest records after this index. Otherwise it contains the newest
+   * records.
+   */
   readonly after?: number | undefined
   readonly before?: number | undefined
   readonly sinceMs?: number | undefined
   readonly untilMs?: number | undefined
   readonly kinds?: readonly RecordKind[] | undefined
   /**
-   * Only records with this name or address, for example of a member, server, pool or service.
+   * Selects only the records that mention this name or address, for example that of a member, server,
+   * pool or service.
    */
   readonly subject?: string | undefined
-  /** 1 to 1000; default 100. */
+  /** The maximum number of records on the page, from 1 to 1000. Defaults to 100. */
   readonly limit?: number | undefined
 }
 
 export interface EventLogPage {
-  /** Sorted by index. */
+  /** The matching records, sorted by index. */
   readonly records: readonly EventLogRecord[]
   /**
-   * True if there are more records: newer ones if the query has `after`, otherwise older ones.
+   * True if more records match the query. They are newer records if the query has `after`, and older
+   * records otherwise.
    */
   readonly more: boolean
-  /** Number of damaged lines that were read for this page. */
+  /** The number of damaged lines that were found while reading this page. */
   readonly damaged: number
 }
 
-/** Builds a page from any number of lines. Needs memory for about one page. */
+/**
+ * Collects one page of matching records from any number of lines, while keeping only about one page in
+ * memory.
+ */
 export class PageBuilder {
   readonly #query: EventLogQuery
   readonly #limit: number
-  /** True if a full page has the oldest matching records. Otherwise, it has the newest. */
+  /** Which records to keep when too many match: the oldest if true, and the newest if false. */
   readonly keepsOldest: boolean
   readonly #lines: { readonly head: RecordHead; readonly line: Buffer }[] = []
   #bytes = 0
-  /** True if a matching record was left out. Then the page is full. */
+  /** True if the page is full and a matching record had to be left out. */
   hasMore = false
   damaged = 0
 
@@ -56,13 +64,13 @@ export class PageBuilder {
       this.hasMore ||= this.#exceedsLimits(line.length, 1)
       if (this.hasMore) return
     }
-    this.#lines.push({ head, line: Buffer.from(line) }) // a copy, so that the chunk can be freed
+    this.#lines.push({ head, line: Buffer.from(line) }) // copied, so that the chunk can be freed
     this.#bytes += line.length
   }
 
   /** Drops the oldest records if the page has too many. Call this after each chunk. */
   dropExcess(): void {
-    if (this.keepsOldest) return // `add` has checked the limits
+    if (this.keepsOldest) return // `add` already enforced the limits
     this.#lines.sort((a, b) => a.head.index - b.head.index)
     while (this.#exceedsLimits(0, 0)) {
       this.#bytes -= this.#lines.shift()?.line.length ?? 0
@@ -77,7 +85,8 @@ export class PageBuilder {
   }
 
   /**
-   * True if adding these bytes and records makes the page too large. A page of one record always fits.
+   * Returns true if adding this many bytes and records would make the page too large. A page with a
+   * single record is never too large.
    */
   #exceedsLimits(moreBytes: number, moreRecords: number): boolean {
     const count = this.#lines.length + moreRecords
@@ -101,7 +110,10 @@ function isEventLogRecord(record: ReturnType<typeof decodeLine>): record is Even
   return record !== undefined && record.kind !== 'snapshot'
 }
 
-/** True if the record contains this name or address. The port can be omitted. */
+/**
+ * Returns true if the record mentions the given name or address. An address also matches without its
+ * port.
+ */
 export function mentions(record: EventLogRecord, subject: string): boolean {
   for (const found of subjectsOf(record, 0))
     if (found === subject || hostOf(found) === subject) return true
@@ -123,10 +135,10 @@ const SUBJECT_KEYS = [
   'from',
   'to',
 ]
-/** Objects that are nested deeper are not searched. */
+/** Objects that are nested deeper than this are not searched. */
 const DEPTH_MAX = 4
 
-/** Finds all names and addresses in a record, except in tags. */
+/** Yields all names and addresses in a record, except those in tags. */
 function* subjectsOf(value: object, depth: number): Generator<string> {
   for (const [key, inner] of Object.entries(value) as [string, unknown][]) {
     if (typeof inner === 'string') {
@@ -138,7 +150,10 @@ function* subjectsOf(value: object, depth: number): Generator<string> {
   }
 }
 
-/** Returns the host of `10.0.0.1:80` or `[::1]:80`, and undefined for other texts. */
+/**
+ * Returns the host part of an address such as `10.0.0.1:80` or `[::1]:80`, or undefined for any other
+ * string.
+ */
 function hostOf(address: string): string | undefined {
   const match = /^(?:\[([^\]]+)\]|([^:]+)):\d+$/.exec(address)
   return match?.[1] ?? match?.[2]

@@ -1,11 +1,14 @@
 /** The records of the event log. Each is a JSON object with an index, a time and a kind. */
 
-/** A reason as a code. Further fields hold the values that the code's sentence needs. */
+/**
+ * A machine-readable reason. Besides `code`, it may have additional fields with the values that the
+ * code's message needs.
+ */
 export interface RecordedReason {
   readonly code: string
 }
 
-/** `muster history --kind` accepts these names. */
+/** The kinds of record. These are also the values that `muster history --kind` accepts. */
 export const RECORD_KINDS = [
   'member',
   'service',
@@ -40,7 +43,7 @@ export interface MemberEntry {
   readonly seenBy: string
 }
 
-/** The state of a service on this host changed. */
+/** Records that a service on this host changed its state. */
 export interface ServiceEntry {
   readonly kind: 'service'
   readonly service: string
@@ -58,11 +61,11 @@ export interface RecordedServer {
 
 /** Why HAProxy was changed. */
 export interface ReceiptCause {
-  /** For example `member-join`. */
+  /** The type of the cause, for example `member-join`. */
   readonly what: string
   readonly member?: string
   readonly seenBy?: string
-  /** The setting that has changed, or the application that was deployed. */
+  /** The setting that changed, or the application that was deployed. */
   readonly configuration?: string
 }
 
@@ -81,12 +84,12 @@ export interface ReceiptChange {
 /** The changes that were applied to HAProxy together. */
 export interface RecordedReceipt {
   readonly id: string
-  /** The name of whoever requested the changes, for example an operator. Otherwise `muster`. */
+  /** Who requested the changes, for example an operator's name. It is `muster` if nobody did. */
   readonly actor: string
   readonly causes: readonly ReceiptCause[]
   /**
-   * How the changes were applied. `file`: HAProxy got no commands and no reload, for example because
-   * Muster only wrote the configuration file.
+   * How the changes were applied. `file` means that HAProxy received no commands and wasn't reloaded,
+   * for example because Muster only wrote the configuration file.
    */
   readonly method: 'runtime' | 'reload' | 'file'
   /** Why a reload was needed. */
@@ -99,7 +102,9 @@ export interface RecordedReceipt {
 
 export interface ReceiptEntry extends RecordedReceipt {
   readonly kind: 'receipt'
-  /** Number of this record, from 1 to `parts`, if the changes need several records. */
+  /**
+   * If the changes are split across several records, this is the record's position, from 1 to `parts`.
+   */
   readonly part?: number
   readonly parts?: number
 }
@@ -112,15 +117,21 @@ export interface CommandEntry {
   /** The reason that the operator gave. */
   readonly reason?: string | undefined
   readonly tookMs?: number
-  /** The paths of the settings that `apply` has changed. The values are left out: they can be secret. */
+  /**
+   * The paths of the settings that `apply` changed. Their values are omitted, because they may be
+   * secret.
+   */
   readonly settings?: readonly string[]
   readonly server?: string | undefined
-  /** Why the command was refused, as a text. `why` has the code. */
+  /** A message that explains why the command was refused. The corresponding code is in `why`. */
   readonly refusal?: string
   readonly why?: RecordedReason | undefined
-  /** True if agents do this by themselves, and only an audit needs it. */
+  /**
+   * True if an agent issued the command automatically, so that the record is only of interest for an
+   * audit.
+   */
   readonly isRoutine?: boolean
-  /** Only for the start and the end of a deploy. */
+  /** Only set on the records for the start and the end of a deploy. */
   readonly deploy?: RecordedDeploy | undefined
 }
 
@@ -129,9 +140,12 @@ export interface RecordedDeploy {
   readonly number: number
   readonly outcome: 'running' | 'complete' | 'failed' | 'unknown'
   readonly reason?: string | undefined
-  /** The last lines of a build that has failed. */
+  /** The last lines of output from a failed build. */
   readonly buildLines?: readonly string[] | undefined
-  /** The deploy as root has offered it to this host. Undefined if this host has no such offer. */
+  /**
+   * The offer with which the root user approved this deploy on this host. Undefined if this host has no
+   * such offer.
+   */
   readonly offer?:
     | {
         readonly number: number
@@ -145,7 +159,7 @@ export interface RecordedDeploy {
     | undefined
 }
 
-/** Outlier detection has found a fault, or the fault is over. */
+/** Records that outlier detection found a fault, or that the fault ended. */
 export interface OutlierEntry {
   readonly kind: 'outlier'
   /** `flapping`, `outlier`, `silent pool`, `slow server` or `mass disappearance`. */
@@ -156,12 +170,12 @@ export interface OutlierEntry {
   readonly why?: Readonly<Record<string, unknown>>
 }
 
-/** Records a drain, or a stop that had to wait so that its pool keeps enough servers. */
+/** Records a drain, or a stop that was delayed so that a pool would keep enough servers. */
 export interface GuardEntry {
   readonly kind: 'guard'
   /** `drain`, `last server` or `min_servers`. */
   readonly guard: string
-  /** The event as a text, for example `drained by root@lb-1`. */
+  /** A description of the event, for example `drained by root@lb-1`. */
   readonly what: string
   readonly reason?: string | undefined
   readonly pool?: string | undefined
@@ -169,7 +183,7 @@ export interface GuardEntry {
   readonly why?: Readonly<Record<string, unknown>>
 }
 
-/** HAProxy's checks took a server out of traffic, or brought it back. */
+/** Records that HAProxy's health checks took a server out of rotation, or put it back. */
 export interface CheckEntry {
   readonly kind: 'check'
   readonly pool: string
@@ -182,8 +196,9 @@ export interface CheckEntry {
 }
 
 /**
- * Something happened to the agent. `gap`: records could not be written, or were too many. `absent`: since
- * `sinceMs`, the agent of this balancer had ended, or was frozen.
+ * Records an event in the life of the agent. `gap` means that records were lost, because they couldn't
+ * be written or there were too many. `absent` means that this load balancer's agent was frozen or not
+ * running from `sinceMs` until the time of the record.
  */
 export interface AgentEntry {
   readonly kind: 'agent'
@@ -197,23 +212,27 @@ export interface AgentEntry {
   readonly missing?: number
 }
 
-/** A warning or a critical alert has begun, changed or ended. `status` is the status after that. */
+/**
+ * Records that a warning or critical alert started firing, changed or was resolved. `status` is the
+ * overall status afterwards.
+ */
 export interface AlertEntry {
   readonly kind: 'alert'
   readonly event: 'firing' | 'changed' | 'resolved'
-  /** An `Alert` of the API. It is missing if the record was too long. */
+  /** The alert, in the API's `Alert` format. It is missing if the record was too large. */
   readonly alert?: { readonly id: string; readonly labels?: object }
   readonly status: 'ok' | 'degraded' | 'outage' | 'unknown'
 }
 
 /**
- * A service's replica count changed from `before` to `after`, or this host starts or stops a replica.
+ * Records that a service's replica count changed from `before` to `after`, or that this host is
+ * starting or stopping a replica.
  */
 export interface ScaleEntry {
   readonly kind: 'scale'
   readonly service: string
   readonly pool?: string | undefined
-  /** The event as a text, for example `web: 3 → 5 replicas`. */
+  /** A description of the event, for example `web: 3 → 5 replicas`. */
   readonly what: string
   readonly before?: number
   readonly after?: number
@@ -221,16 +240,19 @@ export interface ScaleEntry {
   readonly why: RecordedReason
 }
 
-/** A shared address has moved to another balancer, or now has several active balancers, or none. */
+/**
+ * Records that a virtual IP moved to another load balancer, or that it now has several active load
+ * balancers or none.
+ */
 export interface AddressEntry {
   readonly kind: 'address'
   readonly address: string
-  /** The event as a text, for example `10.0.0.50 has moved from lb-1 to lb-2`. */
+  /** A description of the event, for example `10.0.0.50 moved from lb-1 to lb-2`. */
   readonly what: string
   readonly why: RecordedReason
 }
 
-/** A record that has no index and no time yet. The event log adds both. */
+/** An entry to append to the event log, which turns it into a record by adding an index and a time. */
 export type EventLogEntry =
   | AlertEntry
   | ScaleEntry
@@ -246,12 +268,16 @@ export type EventLogEntry =
 
 export type EventLogRecord = EventLogEntry & {
   /**
-   * The record's sequence number, which can have gaps. Sort by it, because the clock can be set back.
+   * The record's sequence number. The sequence can have gaps. Sort by this field rather than by `at`,
+   * because the clock can be set back.
    */
   readonly index: number
   /** Wall clock time in milliseconds since 1970. */
   readonly at: number
-  /** The lists and texts that were cut in a long record: their paths and full lengths. */
+  /**
+   * If the record was too large, this holds the original length of each truncated list and string,
+   * keyed by its path.
+   */
   readonly cut?: Readonly<Record<string, number>>
 }
 
@@ -272,7 +298,10 @@ export interface LastAgentEvent {
   readonly at: number
 }
 
-/** One part of a snapshot. It lists servers as they were after the record with the number `index`. */
+/**
+ * One part of a snapshot of the pools. It lists servers as they were just after the record whose index
+ * is `index`.
+ */
 export interface SnapshotRecord {
   readonly kind: 'snapshot'
   readonly index: number
@@ -281,7 +310,7 @@ export interface SnapshotRecord {
   readonly parts: number
   readonly servers: readonly PoolServer[]
   readonly agent?: LastAgentEvent
-  /** The earliest and latest time in the previous segment. Only in part 1. */
+  /** The earliest and latest record times in the previous segment. Only set in part 1. */
   readonly previous?: { readonly minAt: number; readonly maxAt: number }
 }
 

@@ -1,9 +1,11 @@
 /**
- * Connects to the servers of other programs, such as registries and log servers. Handles addresses, TLS,
- * tokens from files, and HTTP.
- * Each wait has a deadline, and each response has a size limit. Error messages show no secret, and are
- * written to be used inside a sentence for the operator. Import this module only from code that is
- * loaded lazily.
+ * Connects to external servers, such as registries and log servers. Handles addresses, TLS, token files
+ * and HTTP.
+ *
+ * Every wait has a timeout, and every response has a size limit. Error messages never reveal secrets,
+ * and are worded so that they can be embedded in a message for the operator.
+ *
+ * Import this module only from code that is loaded lazily.
  */
 export {
   asksForTls,

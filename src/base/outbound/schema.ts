@@ -1,4 +1,4 @@
-/** The settings that connections to registries and to log servers share. */
+/** The settings that are common to connections to registries and to log servers. */
 import type * as z from 'zod'
 import { conflict, line, path, secret } from '../tools/schema.ts'
 
@@ -44,8 +44,8 @@ const NEEDS = {
 }
 
 /**
- * Returns an issue for each setting whose required partner is missing, such as `user` without
- * `password_file`.
+ * Returns a validation issue for each setting that requires another setting that is missing, such as
+ * `user` without `password_file`.
  */
 export function missingHalves(given: Readonly<Record<string, unknown>>) {
   return Object.entries(NEEDS)

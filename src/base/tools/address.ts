@@ -1,6 +1,9 @@
 import { BlockList, isIP, isIPv6 } from 'node:net'
 
-/** The metadata services of clouds. They give the secrets of a machine to whoever asks from it. */
+/**
+ * The addresses of cloud providers' metadata services, which give a machine's credentials to any
+ * process that asks from that machine.
+ */
 export const METADATA_ADDRESSES: readonly string[] = [
   '169.254.169.254', // most clouds
   '169.254.170.2', // AWS ECS
@@ -17,16 +20,17 @@ export const METADATA_ADDRESSES: readonly string[] = [
   'fd00:42::42', // Scaleway
 ]
 
-/** An IP address as text, and a port. IPv6 addresses have no brackets. */
+/** An IP address and a port. IPv6 addresses are written without brackets. */
 export interface Address {
   readonly ip: string
   readonly port: number
 }
 
-/** Formats an address: `10.0.0.1:7946`, `[fe80::1]:7946`. */
+/** Formats an address as `10.0.0.1:7946` or `[fe80::1]:7946`. */
 export function formatAddress(address: Address): string {
   const { ip, port } = address
-  return ip.includes(':') && isIPv6(ip) ? `[${ip}]:${port}` : `${ip}:${port}` // `isIPv6` is slow
+  // Check for a colon first, because `isIPv6` is slow.
+  return ip.includes(':') && isIPv6(ip) ? `[${ip}]:${port}` : `${ip}:${port}`
 }
 
 export function isLoopback(ip: string): boolean {
@@ -37,7 +41,10 @@ export function isWildcard(ip: string): boolean {
   return ip === '0.0.0.0' || ip === '::'
 }
 
-/** True for the address of a cloud's metadata service, in any spelling. */
+/**
+ * Returns true if `ip` is the address of a cloud provider's metadata service, however the address is
+ * written.
+ */
 export function isMetadataAddress(ip: string): boolean {
   return METADATA_ADDRESSES.includes(ip.includes(':') ? (canonicalIp(ip) ?? ip) : ip)
 }
@@ -50,12 +57,15 @@ export function isPrivate(ip: string): boolean {
 }
 
 /**
- * Returns a function that tells whether an IP address is in a list. An IPv4-mapped address counts as IPv4.
- * @param networks valid addresses or networks, such as `10.0.0.0/8`. Without a list, all addresses pass
+ * Returns a function that tests whether an IP address belongs to any of the given networks. An
+ * IPv4-mapped address is treated as IPv4.
+ * @param networks valid IP addresses or CIDR networks, such as `10.0.0.0/8`. If it is null or
+ *   undefined, every address matches
  */
 export function networkTest(networks: readonly string[] | null | undefined): (ip: string) => boolean {
   if (networks === null || networks === undefined) return () => true
-  // Each of 50 pools allows the same hosts, and each pass asks. Node's check takes 8 µs, and a lookup 0.02.
+  // Cache the matcher and its results, because many pools (50, for example) may allow the same hosts,
+  // and every pass checks them again. Node's check takes 8 µs, whereas a cache lookup takes 0.02 µs.
   return remembered(NETWORK_TESTS, networks.join(), () => {
     const [isInside, results] = [blockListTest(networks), new Map<string, boolean>()]
     return (ip: string) => remembered(results, ip, () => isInside(ip))
@@ -81,9 +91,9 @@ function blockListTest(networks: readonly string[]): (ip: string) => boolean {
 }
 
 /**
- * Reads `host`, `host:port`, `[v6]` or `[v6]:port`. An IPv6 address without brackets
- * cannot have a port.
- * @returns undefined if the text has none of these forms, or if the port is not 0 to 65535
+ * Parses `host`, `host:port`, `[v6]` or `[v6]:port`. An IPv6 address without brackets cannot have a
+ * port.
+ * @returns undefined if the string has none of these forms, or if the port is not between 0 and 65535
  */
 export function parseHostPort(
   text: string,
@@ -117,18 +127,21 @@ export function ipToBytes(ip: string): Uint8Array | undefined {
   const [before = [], after = []] = shortIpv6(withoutZone)
     .split('::')
     .map(part => part.split(':').filter(group => group !== ''))
-  const zeros = Array<string>(8 - before.length - after.length).fill('0') // `::` stands for these groups
+  const zeros = Array<string>(8 - before.length - after.length).fill('0') // the groups that `::` replaces
   const groups = [...before, ...zeros, ...after].map(group => group.padStart(4, '0'))
   return new Uint8Array(Buffer.from(groups.join(''), 'hex'))
 }
 
-/** Returns the address in its shortest form. Undefined if the text is no address, or has a zone. */
+/**
+ * Returns an IP address in its canonical, shortest form. Returns undefined if the string is not an IP
+ * address, or if it has a zone.
+ */
 export function canonicalIp(text: string): string | undefined {
   const bytes = text.includes('%') ? undefined : ipToBytes(text)
   return bytes && ipFromBytes(bytes)
 }
 
-/** Removes the prefix `::ffff:`, with which a socket on `::` shows an IPv4 peer. */
+/** Removes the `::ffff:` prefix that a socket listening on `::` adds to the address of an IPv4 peer. */
 export function unmappedIp(ip: string): string {
   return ip.replace(/^::ffff:(?=\d+\.)/, '')
 }
@@ -138,8 +151,8 @@ function isIpv4Mapped(bytes: Uint8Array): boolean {
 }
 
 /**
- * Returns the short form of RFC 5952, but with IPv4 parts in hexadecimal:
- * `::ffff:102:304`, not `::ffff:1.2.3.4`.
+ * Returns the short form of an IPv6 address (RFC 5952), except that an embedded IPv4 address is written
+ * in hexadecimal: `::ffff:102:304` rather than `::ffff:1.2.3.4`.
  */
 function shortIpv6(ip: string): string {
   return new URL(`http://[${ip}]`).hostname.slice(1, -1)

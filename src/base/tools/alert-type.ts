@@ -1,13 +1,13 @@
 /**
- * Describes an alert, as an alerting rule of Prometheus does. The module that sees the fault owns the type;
- * `diagnostics` makes one list of all alerts.
+ * Types for defining alerts, modeled on Prometheus's alerting rules. Each alert type is defined by the
+ * module that detects the fault, and `diagnostics` collects all the types into one list.
  */
 
 /**
- * The severities of alerts, the lowest first.
- * - `info`: worth knowing, or wanted by an operator. The status stays `ok`.
+ * The alert severities, from lowest to highest.
+ * - `info`: worth knowing, or caused on purpose by an operator. The status stays `ok`.
  * - `warning`: somebody should act. The status is `degraded`, `muster doctor` fails, and `notify` runs.
- * - `critical`: the same, but the status is `outage`.
+ * - `critical`: like `warning`, except that the status is `outage`.
  */
 export const SEVERITIES = ['info', 'warning', 'critical'] as const
 export type Severity = (typeof SEVERITIES)[number]
@@ -18,19 +18,33 @@ export type Severity = (typeof SEVERITIES)[number]
  */
 export type Topic = 'host' | 'member' | 'service' | 'container' | 'server' | 'pool' | 'replicas'
 
-/** Defines one alert. `Fields` are the values that its texts need. No text ends with a full stop. */
+/**
+ * Defines one type of alert. `Fields` holds the values that are inserted into the alert's messages. The
+ * messages don't end with a period.
+ */
 export interface AlertType<Fields> {
-  /** Only if several rows of a table are one alert. The row's key then becomes the label `reason`. */
+  /**
+   * The alert's code. Set it only if several rows of an alert table share one code. Each row's key then
+   * becomes the alert's `reason` label.
+   */
   readonly code?: string
   readonly topic: Topic
   readonly severity: ByFields<Severity, Fields>
-  /** The alert fires only after its condition has held for this long: Prometheus's `for`. Default: at once. */
+  /**
+   * How long the condition must hold before the alert fires, like `for` in Prometheus. By default, the
+   * alert fires immediately.
+   */
   readonly forMs?: number
-  /** Returns the name of the subject, as the argument for `muster why`. Default: the node's name. */
+  /**
+   * Returns the name of the thing that the alert is about, in the form that `muster why` accepts.
+   * Defaults to the node's name.
+   */
   readonly subject?: (fields: Fields) => string | undefined
-  /** A few words with the subject's name, such as `web-2 does not answer`. They never quote a log. */
+  /**
+   * A short headline that names the subject, such as `web-2 does not answer`. It must not quote a log.
+   */
   readonly summary: ByFields<string, Fields>
-  /** Says what was seen. It has no advice, and no claim about users. */
+  /** Describes what was observed, without giving advice or claiming any effect on users. */
   readonly description: ByFields<string, Fields>
   readonly next: ByFields<NextStep, Fields>
 }
@@ -43,16 +57,22 @@ export type AlertTypes<Alert extends { readonly code: string }> = {
   readonly [Code in Alert['code']]: AlertType<Alert & { readonly code: Code; readonly node: string }>
 }
 
-/** A value that is the same for all alerts of a type, or a function of their fields. */
+/**
+ * Either a constant that applies to all alerts of a type, or a function that computes the value from an
+ * alert's fields.
+ */
 export type ByFields<T, Fields> = T | ((fields: Fields) => T)
 
-/** Advice, or advice with a command. Build the command with `shell` if it contains a field. */
+/**
+ * What the operator should do next: advice, optionally with a command. If the command contains a
+ * field's value, build it with `shell`.
+ */
 export type NextStep = string | readonly [advice: string, command: string]
 
-/** The `forMs` of a state that each usual start or stop goes through. */
+/** The `forMs` for conditions that also occur briefly during every normal start or stop. */
 export const USUAL_START_MS = 10_000
 
-/** The shared part of all alerts about a full or read-only disk. */
+/** The properties that all alerts about a full or read-only disk have in common. */
 export const UNWRITABLE_DISK = {
   code: 'disk-full',
   topic: 'host',
@@ -61,18 +81,18 @@ export const UNWRITABLE_DISK = {
   next: ['Free some space', 'df -h'],
 } as const
 
-/** The shared part of all alerts about one pool. */
+/** The properties that all alerts about a pool have in common. */
 export const OF_POOL = {
   topic: 'pool',
   subject: ({ pool }: { readonly pool: string }) => pool,
 } as const
 
-/** True for a warning, and for a critical alert. */
+/** Returns true if the alert's severity is `warning` or `critical`. */
 export function isFault({ severity }: { readonly severity: Severity }): boolean {
   return severity !== 'info'
 }
 
-/** Sorts the worst alert first. */
+/** Compares two alerts so that the more severe one sorts first. */
 export function bySeverity(
   a: { readonly severity: Severity },
   b: { readonly severity: Severity },
@@ -80,7 +100,7 @@ export function bySeverity(
   return SEVERITIES.indexOf(b.severity) - SEVERITIES.indexOf(a.severity)
 }
 
-/** Fills in the description and the next step of a type. */
+/** Builds an alert's description and next step from its type and its field values. */
 export function textsOf<Fields>(type: Pick<AlertType<Fields>, 'description' | 'next'>, fields: Fields) {
   const next = valueFor(type.next, fields)
   return {
@@ -98,10 +118,14 @@ interface ShownStep {
   readonly command?: string | undefined
 }
 
-/** Returns an alert as one line. People copy its command, so nothing follows that. */
+/**
+ * Formats an alert as one line. The suggested command comes last, with no punctuation after it, so that
+ * people can copy it.
+ */
 export function alertText(alert: { readonly description: string; readonly next: ShownStep }): string {
   const line = `${alert.description}. ${stepText(alert.next)}`
-  return line.replace(/^(«[^«»]*)» (\(says \S+\))\. «([^«»]*» \2)$/, '$1. $3') // one agent's words are one quote
+  // Merge two quotes from the same agent into one.
+  return line.replace(/^(«[^«»]*)» (\(says \S+\))\. «([^«»]*» \2)$/, '$1. $3')
 }
 
 export function stepText({ advice, command }: ShownStep): string {

@@ -5,18 +5,16 @@ export interface Timer {
 }
 
 /**
- * The time and timers. The clock is an argument, so that tests and the simulator can
- * replace it. Measure durations with `nowMs`, because the wall clock can jump. `wallMs` is for
- * people and files.
+ * Provides the current time and timers. Code receives the clock as an argument, so that tests and the
+ * simulator can replace it. Measure durations with `nowMs`, because the wall clock can jump. Use
+ * `wallMs` for timestamps that are displayed or saved.
  */
 export interface Clock {
-  /** Milliseconds since an arbitrary moment. Never goes back. */
+  /** Returns the milliseconds since an arbitrary moment. The value never decreases. */
   nowMs(): number
-  /** Milliseconds since 1970. Can jump forwards and backwards. */
+  /** Returns the milliseconds since the Unix epoch. The value can jump forward or backward. */
   wallMs(): number
-  /**
-   * Calls `fn` once, after at least `delayMs`. `systemClock` shortens longer delays to about 24 days.
-   */
+  /** Calls `fn` once, after at least `delayMs`. `systemClock` caps the delay at about 24 days. */
   after(delayMs: number, fn: () => void): Timer
 }
 
@@ -33,7 +31,10 @@ export const systemClock: Clock = {
 /** The longest delay of `setTimeout`, about 24 days. With a longer delay, Node.js waits only 1 ms. */
 const TIMEOUT_MS_MAX = 0x7fff_ffff
 
-/** Waits for `delayMs`. @throws the reason of `signal` if it is aborted */
+/**
+ * Waits for `delayMs`.
+ * @throws the abort reason if `signal` is aborted
+ */
 export async function sleep(clock: Clock, delayMs: number, signal?: AbortSignal): Promise<void> {
   signal?.throwIfAborted()
   await new Promise<void>(resolve => {

@@ -1,21 +1,24 @@
-/** Reads the entries of the setting `domains`. */
+/** Parses and validates the entries of the `domains` setting. */
 
-/** A domain that begins with this gets no certificate, as in a Caddyfile. */
+/** A domain with this prefix is served over plain HTTP and gets no certificate, as in a Caddyfile. */
 export const PLAIN = 'http://'
 
-/** A name in DNS. Its last part begins with a letter, so it is no IP address. */
+/** Matches a public DNS name. The last label must begin with a letter, which rules out IP addresses. */
 export const PUBLIC_HOST =
   /^(?=.{1,220}$)(?:\*\.)?(?:[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z][a-z0-9-]{0,62}$/i
 export const HOST = /^(?:\*\.)?[A-Za-z0-9_-]{1,63}(?:\.[A-Za-z0-9_-]{1,63}){0,20}$/
 
 const PATH = /^(?=.{0,250}$)(\/(?!\.\.?(\/|$))[\w.~-]+)*$/
 
-/** True for a host name without a path. */
+/** Returns true if `name` is a valid host name without a path. It may have the prefix `http://`. */
 export function isDomain(name: string): boolean {
   return name.startsWith(PLAIN) ? HOST.test(name.slice(PLAIN.length)) : PUBLIC_HOST.test(name)
 }
 
-/** True for an entry of `domains`: a host name or `*`, with or without a path. */
+/**
+ * Returns true if `domain` is a valid entry of `domains`: a host name or `*`, optionally followed by a
+ * path.
+ */
 export function isDomainWithPath(domain: string): boolean {
   const { host, path } = splitDomain(domain)
   return (
@@ -24,7 +27,10 @@ export function isDomainWithPath(domain: string): boolean {
   )
 }
 
-/** Splits an entry of `domains`, such as `http://shop.example.org/api`. The path is empty, or begins with a slash. */
+/**
+ * Splits an entry of `domains`, such as `http://shop.example.org/api`. The path is empty, or begins
+ * with a slash.
+ */
 export function splitDomain(domain: string): { host: string; path: string; isHttps: boolean } {
   const [, scheme, host = '', path = ''] = /^(http:\/\/)?([^/]*)([^]*)$/i.exec(domain) ?? []
   return {
@@ -34,7 +40,10 @@ export function splitDomain(domain: string): { host: string; path: string; isHtt
   }
 }
 
-/** Returns a domain in its one spelling. The case of a path matters. */
+/**
+ * Returns the canonical form of a domain, with a lowercase host name and no trailing slash. The path
+ * keeps its case, because paths are case-sensitive.
+ */
 export function normalDomain(domain: string): string {
   const { host, path } = splitDomain(domain)
   return (domain.toLowerCase().startsWith(PLAIN) ? PLAIN : '') + host + path

@@ -9,12 +9,12 @@ const UNIT_MS: Readonly<Record<string, number>> = {
   h: 3_600_000,
 }
 
-/** The longest accepted duration: ten years. A longer duration is a mistake. */
+/** The longest accepted duration, ten years. Anything longer is assumed to be a mistake. */
 const DURATION_MS_MAX = 10 * 366 * 24 * 3_600_000
 
 /**
- * Parses a duration in Go's format, without a sign: `300ms`, `1.5s`, `1h10m`, `0`.
- * @returns milliseconds; undefined for other text
+ * Parses an unsigned duration in Go's format, such as `300ms`, `1.5s`, `1h10m` or `0`.
+ * @returns milliseconds, or undefined if the string is invalid or the duration exceeds ten years
  */
 export function parseDuration(text: string): number | undefined {
   if (text === '0') return 0
@@ -26,7 +26,10 @@ export function parseDuration(text: string): number | undefined {
   return sumMs > DURATION_MS_MAX ? undefined : sumMs
 }
 
-/** Writes a duration exactly, as `parseDuration` reads it: `1h10m`, `1.5s`, `300ms`. */
+/**
+ * Formats a duration without rounding, in the syntax that `parseDuration` accepts: `1h10m`, `1.5s`,
+ * `300ms`.
+ */
 export function writeDuration(ms: number): string {
   if (ms < 1000) return ms === 0 ? '0s' : `${ms}ms`
   const parts = [

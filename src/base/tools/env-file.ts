@@ -1,12 +1,13 @@
-/** Matches a name and its value. A value in quotes can have several lines. */
+/** Matches one `NAME=value` assignment. A quoted value can span several lines. */
 const ASSIGNMENT =
   /^[ \t\uFEFF]*(?:export[ \t]+)?([^\s=#]+)[ \t]*=(?:[ \t]*("[^"]*"|'[^']*'|`[^`]*`)|([^\n]*))/gm
 /** Only a `#` after a space begins a comment, as in shells and Compose. */
 const COMMENT = /[ \t]#/
 
 /**
- * Parses the variables in a file such as `.env`. It runs in linear time, because root parses files that
- * other users can write. Node's `parseEnv` cuts a secret at each `#`, and its other rules differ by version.
+ * Parses the environment variables in a file such as `.env`. It runs in linear time, because root
+ * parses files that other users can write. Node's `parseEnv` isn't used, because it truncates a secret
+ * at any `#` and its other rules vary between versions.
  */
 export function parseEnvFile(text: string): Record<string, string> {
   const assignments = [...text.replaceAll('\r', '').matchAll(ASSIGNMENT)]

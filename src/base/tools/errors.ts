@@ -12,7 +12,7 @@ export abstract class MusterError extends Error {
   }
 }
 
-/** The user must correct the command, or what it reads. Nothing was done. */
+/** The command or its input is wrong, and the user must correct it. Nothing has been changed. */
 export class UsageError extends MusterError {
   readonly code = 'CLI_USAGE'
 }

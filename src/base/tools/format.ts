@@ -1,13 +1,16 @@
-/** Formats values for people. This file imports nothing, so the dashboard uses it, too. */
+/** Formats values for display. This file has no imports, so that the dashboard can use it too. */
 
-/** Matches characters that control a terminal, begin a new line, or change the direction of the text. */
+/**
+ * Matches characters that control a terminal, begin a new line, or change the direction of the text.
+ */
 export const CONTROL_CHARACTERS = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu
 
 const QUOTE_LENGTH_MAX = 160
 const AGENT_QUOTE_LENGTH_MAX = 1_000
 /**
- * Matches a word that quotes do not make safe: an option, a word with a control character, and a word so
- * long that a sentence may cut it. An apostrophe needs a backslash, which a log in JSON would double.
+ * Matches a shell argument that quoting can't make safe: one that looks like an option, contains a
+ * control character, or is so long that a message might truncate it. It also matches apostrophes,
+ * because escaping one needs a backslash, which a JSON log would double.
  */
 const UNQUOTABLE = /^-|['\p{C}\p{Zl}\p{Zp}]|.{256}/u
 const MIB = 2 ** 20
@@ -37,27 +40,35 @@ export function formatCount(count: number, noun: string): string {
   return `${formatNumber(count)} ${noun}${count === 1 ? '' : 's'}`
 }
 
-/** Formats 4310 as `4,310`. `toLocaleString` would load the tables of all languages into the agent. */
+/**
+ * Adds thousands separators, so that 4310 becomes `4,310`. Avoids `toLocaleString`, which would load
+ * the locale data for all languages into the agent.
+ */
 export function formatNumber(number: number): string {
   return String(number).replace(/(?<=^\d+)(?=(\d{3})+(\.|$))/g, ',')
 }
 
 /**
- * Puts a foreign text into double quotes, and escapes each of its `CONTROL_CHARACTERS`. `JSON.stringify`
- * alone would leave DEL, the C1 controls and the bidirectional controls in it.
+ * Wraps an untrusted string in double quotes, and escapes all `CONTROL_CHARACTERS` in it.
+ * `JSON.stringify` alone would not escape DEL, the C1 controls or the bidirectional controls.
  */
 export function quote(text: string): string {
   const escaped = (character: string) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
   return JSON.stringify(text).replace(CONTROL_CHARACTERS, escaped)
 }
 
-/** Quotes a text of another program, shortened to one line. @returns undefined for an empty text */
+/**
+ * Quotes another program's output, shortened to a single line.
+ * @returns undefined if the output is empty
+ */
 export function quoteLine(text: string | undefined): string | undefined {
   const line = typeof text === 'string' ? toOneLine(text) : ''
   return line === '' ? undefined : quote(shorten(line, QUOTE_LENGTH_MAX))
 }
 
-/** Marks a text as the words of another agent, so that nobody takes it for this agent's advice. */
+/**
+ * Marks a message as a quote from another agent, so that nobody mistakes it for advice from this agent.
+ */
 export function quoteAgent(node: string, text: string): string {
   const { text: plain, sources } = unquoteAgents(text)
   const from = sources.length > 0 ? `, according to ${sources.join(' and ')}` : ''
@@ -65,7 +76,10 @@ export function quoteAgent(node: string, text: string): string {
   return `«${shorten(line, AGENT_QUOTE_LENGTH_MAX)}${shorten(from, QUOTE_LENGTH_MAX)}» (says ${node})`
 }
 
-/** Takes the marks of `quoteAgent` out of a text. Whoever shows the result must name `sources` beside it. */
+/**
+ * Removes the quote marks that `quoteAgent` added, and returns the plain text along with the names of
+ * the quoted agents. A caller that displays the text must show `sources` next to it.
+ */
 export function unquoteAgents(marked: string): { text: string; sources: string[] } {
   const sources = new Set<string>()
   const text = marked.replace(/«([^«»]*)» \(says ([\w.:-]+)\)/g, (_, words: string, node: string) => {
@@ -80,7 +94,7 @@ export function toOneLine(text: string): string {
   return text.replace(/\s+/g, ' ').trim()
 }
 
-/** Cuts a text, and marks the cut. */
+/** Truncates a string to `lengthMax` characters, and appends `…` if anything was removed. */
 export function shorten(text: string, lengthMax: number): string {
   return text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text
 }
@@ -94,9 +108,9 @@ export function formatBytes(bytes: number): string {
 }
 
 /**
- * The template tag for each command that people may copy into a shell. It quotes a value if that is
- * needed, and makes several words of a list. A value that is missing or unsafe becomes `NAME`.
- * `test/repository/commands.test.ts` refuses all other ways to put a value into a command.
+ * A template tag for shell commands that people may copy and run. It quotes each value if necessary,
+ * and expands a list into several arguments. A missing or unsafe value is replaced with the placeholder
+ * `NAME`. `test/repository/commands.test.ts` rejects any other way of putting a value into a command.
  */
 export function shell(
   parts: TemplateStringsArray,
@@ -109,17 +123,20 @@ export function shell(
   return String.raw({ raw: parts }, ...values.map(value => [value].flat().map(wordOf).join(' ')))
 }
 
-/** Quotes a word, if that is needed, so that a shell leaves it as it is. */
+/** Quotes a string, if necessary, so that a shell treats it as one literal argument. */
 export function shellQuote(word: string): string {
   return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
 }
 
-/** Replaces control characters, because text of other members must not change the screen. */
+/**
+ * Replaces control characters with U+FFFD, so that text from other members can't manipulate the
+ * terminal.
+ */
 export function printable(text: string): string {
   return text.replace(CONTROL_CHARACTERS, '\uFFFD')
 }
 
-/** Like `printable`, but keeps tabs. For one line of a program's output. */
+/** Like `printable`, but keeps tabs. Use it for a single line of a program's output. */
 export function printableLine(text: string): string {
   return text.split('\t').map(printable).join('\t')
 }

@@ -1,4 +1,7 @@
-/** Groups items by a key, in the order of their first items. Node 20 has no `Map.groupBy`. */
+/**
+ * Groups items by key, with the groups in order of first appearance. This replaces `Map.groupBy`, which
+ * Node 20 lacks.
+ */
 export function groupBy<K, T>(items: Iterable<T>, keyOf: (item: T) => K): Map<K, T[]> {
   const groups = new Map<K, T[]>()
   for (const item of items) {

@@ -1,4 +1,7 @@
-/** Tools for all modules. */
+/**
+ * General-purpose utilities that every module may use, including the clock, logging, errors, addresses,
+ * formatting, and helpers for files and processes.
+ */
 export {
   type Address,
   canonicalIp,

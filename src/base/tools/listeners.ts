@@ -9,7 +9,10 @@ export class Listeners<T = void> {
   readonly #log: Log
   readonly #topic: string
 
-  /** @param topic names the kind of events in the log */
+  /**
+   * Creates an empty list of listeners.
+   * @param topic identifies the kind of event in the log if a listener throws
+   */
   constructor(topic: string, log: Log) {
     this.#topic = topic
     this.#log = log

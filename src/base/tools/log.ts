@@ -2,9 +2,9 @@
 export type LogFields = Readonly<Record<string, unknown>>
 
 /**
- * A logger, for example one from pino. Each line has a constant sentence and fields.
+ * A logger, such as pino's. Each log line consists of a constant message and fields. The levels mean:
  * - error: somebody must act now
- * - warn: something failed, and Muster repairs it
+ * - warn: something failed, but Muster is repairing it
  * - info: a normal event
  * - debug: details that explain an event
  */
@@ -17,7 +17,7 @@ export interface Log {
   child(fields: LogFields): Log
 }
 
-/** Writes nothing. For tests. */
+/** A logger for tests, which discards everything. */
 export const silentLog: Log = { error() {}, warn() {}, info() {}, debug() {}, child: () => silentLog }
 
 /** Returns a logger that adds the field `component` to each line. */

@@ -1,6 +1,6 @@
 /**
- * Returns a function that calls `compute` only once for each object. The result is kept as long as the
- * object lives. Nobody may change the object or the result.
+ * Returns a function that calls `compute` only once for each key object, and caches the result for as
+ * long as the object lives. Callers must not modify the object or the result.
  */
 export function memoize<Key extends object, Value>(compute: (key: Key) => Value): (key: Key) => Value {
   const results = new WeakMap<Key, Value>()

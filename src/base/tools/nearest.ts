@@ -9,7 +9,10 @@ export function nearest(word: string, candidates: readonly string[]): string | u
   return best.edits <= editsMax ? best.candidate : undefined
 }
 
-/** Returns for example `; did you mean "port"?`, or `''` if no candidate is similar enough. */
+/**
+ * Returns a spelling suggestion to append to an error message, such as `; did you mean "port"?`, or
+ * `''` if no candidate is similar enough.
+ */
 export function hintFor(word: string, candidates: readonly string[]): string {
   const candidate = nearest(word, candidates)
   return candidate === undefined ? '' : `; did you mean "${candidate}"?`

@@ -7,16 +7,16 @@ interface PollOptions {
   readonly firstPauseMs?: number
   /** The time limit. When it is reached, one last attempt is made. Default: no limit. */
   readonly timeoutMs?: number
-  /** An abort ends a pause at once, and no attempt follows. */
+  /** Aborting this signal interrupts the current pause, and stops polling. */
   readonly signal?: AbortSignal
   /** Default: the real clock. */
   readonly clock?: Clock
 }
 
 /**
- * Repeats `attempt` until it returns something other than `undefined` or `false`.
- * @returns that result. Undefined after the timeout or an abort
- * @throws the errors of `attempt`
+ * Calls `attempt` repeatedly until it returns something other than `undefined` or `false`.
+ * @returns that result, or undefined after a timeout or an abort
+ * @throws any error that `attempt` throws
  */
 export async function poll<T>(
   attempt: () => Promise<T | undefined | false>,

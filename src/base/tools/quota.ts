@@ -3,8 +3,9 @@ import type { Clock, Timer } from './clock.ts'
 const REPORT_MS = 60_000
 
 /**
- * Limits the bytes that each source may write, with one token bucket for each. So a flood from one source
- * takes nothing from the others. The caller must have only a few sources.
+ * Limits how many bytes each source may write. Each source has its own token bucket, so that a flood
+ * from one source doesn't affect the others. Buckets are never removed, so use this only with a small
+ * number of sources.
  */
 export class Quota {
   readonly #clock: Clock
@@ -15,8 +16,11 @@ export class Quota {
   #timer: Timer | undefined
 
   /**
-   * @param limit a source may write `bytes` at once, and gets them back evenly in `perMs`
-   * @param onRefused gets the number of a source's refused writes, a minute after the first one
+   * Creates a quota in which every source starts with a full bucket.
+   * @param limit each source may write a burst of `bytes`, and its allowance refills evenly over
+   *   `perMs`
+   * @param onRefused called with the number of refused writes for each source, a minute after the first
+   *   refusal
    */
   constructor(
     clock: Clock,
@@ -28,7 +32,10 @@ export class Quota {
     this.#onRefused = onRefused
   }
 
-  /** @returns false if the source has used up its quota */
+  /**
+   * Deducts `bytes` from a source's allowance. Returns false, and deducts nothing, if the allowance is
+   * too small.
+   */
   take(source: string, bytes: number): boolean {
     const atMs = this.#clock.nowMs()
     const before = this.#used.get(source) ?? { bytes: 0, atMs }
@@ -43,7 +50,7 @@ export class Quota {
     return false
   }
 
-  /** Reports the refused writes now, and ends the timer. */
+  /** Reports the refused writes immediately, and cancels the pending report timer. */
   report(): void {
     this.#timer?.cancel()
     this.#timer = undefined

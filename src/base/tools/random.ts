@@ -33,7 +33,8 @@ export function seededRandom(seed: number): Random {
     c = (((c << 21) | (c >>> 11)) + sum) | 0
     return sum >>> 0
   }
-  for (let round = 0; round < 15; round++) next() // skips numbers that are similar for similar seeds
+  // Discard the first outputs, which are similar for similar seeds.
+  for (let round = 0; round < 15; round++) next()
   return {
     float: () => next() / 2 ** 32,
     below: limit => Math.floor((next() / 2 ** 32) * limit),

@@ -1,6 +1,7 @@
 /**
- * Types of values in `muster.yaml`, for the schemas of all modules. `index.ts` does not export them,
- * because they load zod. Zod takes 12 MB, and only code that reads a configuration needs it.
+ * Zod schemas for the kinds of values in `muster.yaml`, shared by the schemas of all modules.
+ * `index.ts` doesn't export them, because loading zod takes 12 MB and only code that reads a
+ * configuration needs it.
  */
 import { isIP } from 'node:net'
 import * as z from 'zod'
@@ -8,8 +9,8 @@ import { type Address, parseHostPort } from './address.ts'
 import { parseDuration } from './duration.ts'
 import { REPLICAS_MAX } from './replica-limits.ts'
 
-// Without `jitless`, zod compiles parsers. That is slower for a file that is parsed once or
-// twice.
+// Without `jitless`, zod compiles each parser, which is slower overall for a file that is only parsed
+// once or twice.
 z.config({ jitless: true })
 
 export const text = z.string('must be a string')
@@ -33,7 +34,7 @@ export const duration = z
   })
 
 const UNITS = { b: 1, k: 2 ** 10, m: 2 ** 20, g: 2 ** 30 } as const
-/** A size as Compose writes it, such as `512m` or `10MB`. The parsed value is in bytes. */
+/** A size in Docker Compose syntax, such as `512m` or `10MB`. The parsed value is in bytes. */
 export const size = z
   .union([z.int(), text.regex(/^\d+(?:\.\d+)?\s*[bkmg]?b?$/i, 'must be a size such as 512m')])
   .transform(written => {
@@ -64,22 +65,30 @@ function parseAddress(written: string, defaultPort: number): Address | undefined
 }
 
 /**
- * The registry of all schemas whose values are paths. Relative paths start at the directory of the
- * configuration file.
+ * The registry of all schemas whose values are paths. Relative paths are resolved against the directory
+ * of the configuration file.
  */
 export const pathSchemas = z.registry<{
   /**
-   * - `with-dot`: only a text that begins with a dot is a relative path.
-   * - `command`: only the first word is a path, and only if it has a slash.
+   * Which values count as paths.
+   * - `true`: every value is a path.
+   * - `with-dot`: a value is only a relative path if it begins with a dot.
+   * - `command`: only the first word is a path, and only if it contains a slash.
    */
   readonly isPath: true | 'with-dot' | 'command'
-  /** `muster deploy` keeps such a file from the application, and from the hosts that do not use it. */
+  /**
+   * True if the file is secret. `muster deploy` hides a secret file from the application, and only
+   * copies it to the hosts that use it.
+   */
   readonly isSecret?: true
 }>()
 export const path = line.min(1, 'must not be empty').register(pathSchemas, { isPath: true })
-/** A shell command whose program can be a file beside the configuration, such as `deploy/hook.sh`. */
+/**
+ * A shell command. Its program can be a path relative to the configuration file, such as
+ * `deploy/hook.sh`.
+ */
 export const command = line.min(1, 'must not be empty').register(pathSchemas, { isPath: 'command' })
-/** Marks a path as that of a key, a token or a password. */
+/** Marks a path schema as referring to a secret file, such as a key, token or password. */
 export const secret = (schema: typeof path) =>
   schema.clone().register(pathSchemas, { isPath: true, isSecret: true })
 /** A path that is written into HAProxy's configuration without quotes. */
@@ -90,7 +99,10 @@ export const unquotedPath = line
   )
   .register(pathSchemas, { isPath: true })
 
-/** Names have no characters that are special in tags, file names or HAProxy's files. */
+/**
+ * Matches a valid name. Names can't contain characters that are special in tags, file names or
+ * HAProxy's configuration.
+ */
 const NAME = /^[A-Za-z0-9][A-Za-z0-9_-]{0,47}$/
 const NAME_RULE = 'up to 48 letters, digits, hyphens and underscores, starting with a letter or digit'
 export const poolName = text.regex(NAME, `a pool name must consist of ${NAME_RULE}`)
@@ -101,13 +113,16 @@ export const mapOf = <T extends z.ZodType>(value: T) =>
     'must be a map of names to settings',
   )
 
-/** A setting without a default. Templates get null if it is missing. */
+/**
+ * Makes a setting optional, with null as its parsed value if it is missing, which is what templates
+ * then receive.
+ */
 export const orNull = <T extends z.ZodType>(value: T) =>
   value.optional().transform(given => given ?? null)
 
 /**
- * One value or a list.
- * @param rule begins the error message, for example `takes an address`
+ * Accepts either a single item or a list of items. The parsed value is always a list.
+ * @param rule the beginning of the error message, for example `takes an address`
  */
 export const listOf = <T extends z.ZodType>(rule: string, item: T) =>
   z.union([item.transform(value => [value]), z.array(item)], `${rule}, or a list of them`)
@@ -128,15 +143,15 @@ export const settings = <T extends z.ZodRawShape>(shape: T) =>
 export const section = <T extends z.ZodRawShape>(shape: T) => settings(shape).prefault({} as never)
 
 /**
- * The zod issue for settings that contradict each other.
- * Users see only `message`, not the values of the settings.
+ * Creates a zod issue for settings that contradict each other. Users only see `message`, not the values
+ * of the settings.
  */
 export const conflict = (path: readonly PropertyKey[], message: string) => {
   const params = { isConflict: true }
   return { code: 'custom' as const, path: [...path], message, input: undefined, params }
 }
 
-/** The settings that the `scale` of a service and the `scale` of a pool have in common. */
+/** The settings that a service's `scale` and a pool's `scale` have in common. */
 export const replicaLimits = {
   min: count(REPLICAS_MAX).describe(
     'The minimum number of replicas. With 0, the last replica stops when there is no traffic, and the next request waits while a replica starts.',

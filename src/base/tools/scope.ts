@@ -1,6 +1,6 @@
 /**
- * Owns resources, and releases the newest first. `await using scope = new Scope()` releases
- * them at the end of the block, also after an error. To keep them longer, call `move()`.
+ * Owns resources, and releases them in reverse order. With `await using scope = new Scope()`, they are
+ * released at the end of the block, even after an error. To keep them for longer, call `move()`.
  */
 export class Scope implements AsyncDisposable {
   #callbacks: (() => void | Promise<void>)[] = []
@@ -22,7 +22,8 @@ export class Scope implements AsyncDisposable {
   }
 
   /**
-   * Runs `task` in the background. The end of the scope aborts `signal` and awaits the task.
+   * Runs `task` in the background. When the scope ends, it aborts `signal` and waits for the task to
+   * finish.
    */
   run(task: (signal: AbortSignal) => Promise<void>): void {
     const controller = new AbortController()
@@ -33,6 +34,7 @@ export class Scope implements AsyncDisposable {
     })
   }
 
+  /** Transfers all resources to a new scope, so that they outlive this one. */
   move(): Scope {
     const next = new Scope()
     next.#callbacks = this.#callbacks
@@ -40,7 +42,7 @@ export class Scope implements AsyncDisposable {
     return next
   }
 
-  /** Releases all resources, also if some of them fail. Then throws the first error. */
+  /** Releases all resources, even if some fail to release, and then throws the first error, if any. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isEnded = true
     const failures: unknown[] = []

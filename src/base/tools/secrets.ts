@@ -1,13 +1,16 @@
 /**
- * Finds and hides secrets. All text for people goes through these functions: the log, the event log, the
- * responses of the API, and errors about files.
+ * Finds and redacts secrets. All text that people see passes through these functions, including the
+ * log, the event log, API responses and errors about files.
  */
 import { memoize } from './memoize.ts'
 
 const HIDDEN = '***'
 const NEW_HIDDEN = '***new***'
 
-/** The words that mark a setting, variable, option or header as secret if its name contains one. */
+/**
+ * A setting, environment variable, option or header is treated as secret if its name contains one of
+ * these words.
+ */
 const WORDS =
   'passw(?:or)?d|passphrase|secret|token|credential|api[-_]?key|private[-_]?key|cookie[-_]?key|authorization|' +
   'encrypt|balancer[-_]?key|rpc[-_]?auth|basic_auth'
@@ -16,15 +19,15 @@ const NAME = `[\\w.-]{0,40}(?:${WORDS})[\\w.-]{0,40}`
 const VALUE = `(?:"(?:\\\\.|[^"\\\\])*"|'[^']*'|(?:\\\\.|[^\\s\\\\"'])+)`
 
 /**
- * The patterns that find secrets. The second group of each pattern is the secret. Repetitions are
- * limited, so that a hostile text cannot take hours to match.
+ * The patterns that find secrets. In each pattern, the second capture group is the secret. Repetitions
+ * are bounded, so that malicious input can't take hours to match.
  */
 const RULES: readonly RegExp[] = [
   /(:\/\/[^\s:/@"']{0,80}:)([^\s/@"']{1,200})(?=@)/g, // postgres://shop:PASSWORD@db/shop
   new RegExp(`(${NAME}=)("[^"]*"|'[^']*'|[^\\s"',;&)}\\]]+)`, 'gi'), // DB_PASSWORD=…, ?token=…
   new RegExp(`((?<![\\w-])--?${NAME} +)(?!(?:and|in|is|or) )(${VALUE})`, 'gi'), // --password …
   /(?<![\w+/])()([\w+/]{22}==|[\w+/]{43}=)(?!=)/g, // a cluster key
-  // The others are lines of HAProxy's file.
+  // The remaining patterns match lines of HAProxy's configuration.
   new RegExp(`(dynamic-cookie-key +(?:backend +\\S+ +)?)(${VALUE})`, 'g'),
   /(acl muster\.password \S+ -m str )(\S+)/g,
   /(stats +auth +"?[^\s:"]+:)([^\s"]+)/g,
@@ -35,16 +38,18 @@ const RULES: readonly RegExp[] = [
   /((?:jwt_verify|hmac|aes_gcm_enc|aes_gcm_dec)\()([^)\n]+)/g,
 ]
 
-/** A fast filter that runs before `RULES`. A text that does not match it cannot match any rule. */
+/**
+ * A fast prefilter for `RULES`. A string that doesn't match this pattern can't match any of the rules.
+ */
 const MAY_HAVE_SECRET = new RegExp(
   `${WORDS}|://[^\\s"]{1,300}@|[\\w+/]{22}=|stats +auth| AUTH|jwt_verify|hmac|aes_gcm`,
   'i',
 )
 
 /**
- * Replaces the secrets in a text by `***`.
- * @param before an earlier version of the text. A secret that has changed since then becomes
- * `***new***`
+ * Replaces the secrets in a string with `***`.
+ * @param before an earlier version of the string. A secret that has changed since that version becomes
+ *   `***new***`
  */
 export function hideSecrets(text: string, before = text): string {
   if (!MAY_HAVE_SECRET.test(text)) return text
@@ -55,7 +60,11 @@ export function hideSecrets(text: string, before = text): string {
   return RULES.reduce((shown, rule) => shown.replace(rule, hide), text)
 }
 
-/** Replaces the secrets in all texts of a JSON document. @param before as in `hideSecrets` */
+/**
+ * Redacts the secrets in every string of a JSON document.
+ * @param before an earlier version of the document. A secret that has changed since that version
+ *   becomes `***new***`
+ */
 export function hideSecretsInJson(json: string, before?: string): string {
   if (!MAY_HAVE_SECRET.test(json)) return json
   const hide = (key: string, value: unknown) => {
@@ -69,21 +78,29 @@ export function hideSecretsInJson(json: string, before?: string): string {
 
 const SECRET_KEY = new RegExp(`^(?:${NAME}|key)$`, 'i')
 
-/** Returns a copy of a value without its secrets. @param before as in `hideSecrets` */
+/**
+ * Returns a copy of a JSON-serializable value with its secrets redacted.
+ * @param before the text of an earlier version. A secret that has changed since that version becomes
+ *   `***new***`
+ */
 export function withoutSecrets<T>(value: T, before?: string): T {
   return JSON.parse(hideSecretsInJson(JSON.stringify(value), before)) as T
 }
 
 /**
- * Matches the paths of secret settings: environment variables of services, passwords of visitors, keys of sticky cookies,
- * commands that often contain a token, and settings with a word from `WORDS` in their name.
+ * Matches the paths of secret settings: services' environment variables, users' passwords, sticky
+ * session cookie keys, commands that often contain a token, and any setting whose name contains a word
+ * from `WORDS`.
  */
 const SECRET_SETTING = new RegExp(
   `(?:^|\\.)(?:env|environment|basic_auth)(?:\\.|$)|\\.key$|^notify$|\\.failover\\.hook$|\\.from\\.command(?:\\.run)?$|(?:${WORDS})[^.]*$`,
   'i',
 )
 
-/** Tells whether the value of a setting is secret. @param path such as `cluster.encrypt` */
+/**
+ * Returns true if the value of a setting is secret.
+ * @param path the setting's dotted path, such as `cluster.encrypt`
+ */
 export function isSecretSetting(path: string): boolean {
   return SECRET_SETTING.test(path)
 }
@@ -100,19 +117,20 @@ export function hideSetting<
   return { ...change, from: hide(from, HIDDEN), to: hide(to, NEW_HIDDEN, String(from)) }
 }
 
-/** Tells whether a line of a configuration file may contain a secret. */
+/** Returns true if a line of a configuration file may contain a secret. */
 export function mayShowSecret(line: string): boolean {
   return SECRET_LINE.test(line) || hideSecrets(line) !== line
 }
 
 const SECRET_LINE = new RegExp(`${WORDS}|\\b(?:env|environment|key)\\b`, 'i')
 
-/** A shorter value is not hidden, because it would match ordinary words. */
+/** The minimum length of a secret that is redacted. Shorter values would also match ordinary words. */
 const VALUE_LENGTH_MIN = 6
 
 /**
- * Replaces known secrets by `***`, also each of their lines, and also as JSON spells them. Call it where a
- * program's output enters. After a text is cut or quoted, it no longer has the whole value.
+ * Replaces known secret values with `***`, including the individual lines of a multiline secret and
+ * their JSON-escaped forms. Call this as soon as a program's output is read, because truncating or
+ * quoting the output can alter a secret so that it no longer matches.
  */
 export function hideValues(text: string, secrets: readonly string[] = NO_SECRETS): string {
   return spellingsOf(secrets).reduce((rest, secret) => rest.replaceAll(secret, HIDDEN), text)
@@ -120,7 +138,10 @@ export function hideValues(text: string, secrets: readonly string[] = NO_SECRETS
 
 const NO_SECRETS: readonly string[] = []
 
-/** The longest comes first, because hiding a part of a secret would leave its rest visible. */
+/**
+ * Returns the strings to search for in order to redact these secrets. The longest come first, because
+ * redacting part of a secret would leave the rest visible.
+ */
 const spellingsOf = memoize((secrets: readonly string[]) => {
   const lines = secrets
     .flatMap(secret => secret.split(/\p{Cc}/u))

@@ -16,20 +16,20 @@ export type Sentences<Message extends Record<Key, string>, Key extends string = 
 
 type Fields = Readonly<Record<string, unknown>>
 type Sentence = string | ((message: never) => string)
-/** Maps each code to its sentence, or to the type of an alert. */
+/** Maps each code to its sentence or to an alert type. */
 type Table = Readonly<Record<string, Sentence | Pick<AlertType<never>, 'description' | 'next'>>>
 
 /**
- * The most messages of one chain that are shown. A message can contain the next message in its field
- * `also`, and another agent could send a chain of any length.
+ * The maximum number of chained messages to show. Messages are chained through their `also` field, and
+ * another agent could send a chain of any length.
  */
 const CHAIN_LENGTH_MAX = 4
 
 /**
- * Makes a function that returns the sentence for a message, as one printable line. That function never
- * throws, even for an unknown code or wrong fields. Both can occur, because a message can come from
- * another agent or from the event log.
- * @param tables the tables of sentences, by the name of the message's field that holds the code
+ * Creates a function that formats a message as one printable line. The function never throws, even if
+ * the code is unknown or the fields are wrong. Both can happen, because a message can come from another
+ * agent or from the event log.
+ * @param tables the sentence tables, keyed by the name of the message field that holds the code
  */
 export function sentenceMaker<Message>(
   tables: Readonly<Record<string, Table>>,

@@ -1,6 +1,6 @@
 /**
- * Puts values into sentences. A value can come from another agent or program, so it can be missing,
- * or have another type than the compiler knows. No function here throws because of that.
+ * Helpers that insert values into sentences. A value can come from another agent or program, so it may
+ * be missing or not match its declared type. None of these functions throws in that case.
  */
 import { CONTROL_CHARACTERS, formatAge, formatBytes, formatCount, shorten } from './format.ts'
 
@@ -10,14 +10,20 @@ export type SentenceField = string | number | readonly (string | number)[] | und
 /** The placeholder for a missing value in a sentence. */
 export const MISSING = '(unknown)'
 
-/** Matches the alerts at the end of HAProxy's output, which only say that there were errors. */
+/**
+ * Matches the summary alerts at the end of HAProxy's output, which say that there were errors but not
+ * what they were.
+ */
 const ALERT_SUMMARY = /: (Fatal errors|Error\(s\)) found in configuration/
 const NAMES_MAX = 5
 const LINE_LENGTH_MAX = 300
 const FIELD_LENGTH_MAX = 2_000
 const SENTENCE_LENGTH_MAX = 4_000
 
-/** A tag for template literals. The result is one printable line, whatever the fields contain. */
+/**
+ * A template tag that builds a sentence. The result is always one printable line, whatever the fields
+ * contain. A missing field is shown as `(unknown)`.
+ */
 export function say(parts: TemplateStringsArray, ...fields: readonly SentenceField[]): string {
   return join(
     parts,
@@ -25,7 +31,10 @@ export function say(parts: TemplateStringsArray, ...fields: readonly SentenceFie
   )
 }
 
-/** Like `say`, for a part that can be left out. The result is empty if a field is missing or empty. */
+/**
+ * Like `say`, but for an optional part of a sentence. Returns an empty string if any field is missing
+ * or empty.
+ */
 export function ifKnown(parts: TemplateStringsArray, ...fields: readonly SentenceField[]): string {
   const texts = fields.map(textOf)
   return texts.every(Boolean) ? join(parts, texts) : ''
@@ -43,13 +52,13 @@ export function count(number: number | undefined, noun: string): string | undefi
 
 /**
  * Formats a number of bytes, such as `3 MiB`.
- * @returns undefined for 0, which stands for a size that is not known
+ * @returns undefined for 0, which means that the size is unknown
  */
 export function size(bytes: number | undefined): string | undefined {
   return isNumber(bytes) && bytes > 0 ? formatBytes(bytes) : undefined
 }
 
-/** Formats a time in ISO 8601 as `2026-11-21 12:00:00 UTC`. */
+/** Converts an ISO 8601 timestamp to the form `2026-11-21 12:00:00 UTC`. */
 export function utc(time: string | undefined): string | undefined {
   if (typeof time !== 'string' || time === '') return undefined
   return `${time.slice(0, 19).replace('T', ' ')} UTC`
@@ -63,7 +72,9 @@ export function share(part: number | undefined): SentenceField {
   return part === 0.25 ? 'a quarter' : part
 }
 
-/** Makes `a, b and c` from three names, and `a, b, c, d and 7 more` from a long list. */
+/**
+ * Joins names into a list such as `a, b and c`. A long list is shortened to `a, b, c, d and 7 more`.
+ */
 export function joinNames(names: readonly string[]): string {
   if (names.length <= 1) return names[0] ?? ''
   const first = names.slice(0, Math.min(names.length, NAMES_MAX) - 1)
@@ -72,8 +83,8 @@ export function joinNames(names: readonly string[]): string {
 }
 
 /**
- * Removes duplicate sentences, and sentences that are part of a longer one. For example, the alert about
- * an empty pool contains the alert about its server.
+ * Removes duplicate sentences, and sentences that are contained in a longer one. For example, the alert
+ * about an empty pool includes the text of the alert about the pool's server.
  */
 export function withoutQuoted(sentences: readonly string[]): string[] {
   const unique = [...new Set(sentences)]
@@ -86,7 +97,9 @@ function join(parts: TemplateStringsArray, texts: readonly (string | undefined)[
   return shorten(String.raw({ raw: parts }, ...texts), SENTENCE_LENGTH_MAX)
 }
 
-/** Formats a field as text. @returns undefined for an empty list, or a value of an unexpected type */
+/**
+ * Formats a field as a string. Returns undefined for an empty list or a value of an unexpected type.
+ */
 function textOf(field: unknown): string | undefined {
   if (!Array.isArray(field)) return valueText(field)
   if (field.length === 0) return undefined
@@ -100,9 +113,9 @@ function valueText(value: unknown): string | undefined {
 }
 
 /**
- * Picks the most useful line of a text: HAProxy's first `[ALERT]` that names a cause, or else the first
- * line. A long line is cut in the middle, because its start locates the error, and its end can name the
- * faulty word.
+ * Picks the most useful line of a multiline string: HAProxy's first `[ALERT]` that names a cause, or
+ * else the first line. A long line is shortened in the middle, because its start gives the error's
+ * location and its end may name the offending word.
  */
 function mainLine(text: string): string {
   if (!text.includes('\n')) return text

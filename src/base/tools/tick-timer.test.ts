@@ -16,7 +16,7 @@ const clock: Clock = {
 }
 const tick = () => calls.push(nowMs)
 
-/** Runs the timer at this time, which may be later than its due time. */
+/** Sets the clock to `timeMs` and fires the pending timer, which may have been due earlier. */
 function at(timeMs: number): void {
   nowMs = timeMs
   const due = set

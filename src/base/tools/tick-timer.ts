@@ -1,10 +1,10 @@
 import type { Clock, Timer } from './clock.ts'
 
-/** Settings for ticks that come too late, because the machine has slept or was busy. */
+/** Settings for ticks that fire late because the machine was suspended or busy. */
 export interface LateTicks {
   /** A tick is late if it comes at least this long after its due time. */
   readonly lateAfterMs: number
-  /** Extra delay of a late tick, so that packets in the sockets are read first. */
+  /** The extra delay before a late tick runs, so that packets waiting in the sockets are read first. */
   readonly delayMs: number
 }
 
@@ -18,7 +18,10 @@ export class TickTimer {
   #isDelayed = false
   #isStopped = false
 
-  /** @param lateTicks default: late ticks get no extra delay */
+  /**
+   * Creates a timer with no tick scheduled.
+   * @param lateTicks if omitted, late ticks get no extra delay
+   */
   constructor(clock: Clock, tick: () => void, lateTicks?: LateTicks) {
     this.#clock = clock
     this.#tick = tick

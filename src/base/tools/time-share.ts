@@ -1,15 +1,18 @@
 import type { Clock } from './clock.ts'
 
-/** The share of the agent's time that one source of work gets in the long run. */
+/** The fraction of the agent's time that one source of work may use in the long run. */
 const SHARE = 0.05
-/** A source that was quiet may work this long without a pause. */
+/** How long a source that has been idle may work without a pause. */
 const BURST_MS = 1_000
 const PAUSE_MS_MAX = 2_000
 
-/** Limits the time that the agent spends on one source of work, such as a service's output. It is a token bucket. */
+/**
+ * A token bucket that limits the time the agent spends on one source of work, such as a service's
+ * output.
+ */
 export class TimeShare {
   readonly #clock: Clock
-  /** The time at which the work so far is paid for. */
+  /** The time at which the source's allowance will have fully recovered from the work done so far. */
   #paidAtMs = Number.NEGATIVE_INFINITY
 
   constructor(clock: Clock) {
@@ -21,7 +24,10 @@ export class TimeShare {
     return Math.max(0, this.#paidAtMs - BURST_MS / SHARE - this.#clock.nowMs())
   }
 
-  /** Runs `work`, and counts its time. The debt is limited, because the agent may have been suspended. */
+  /**
+   * Runs `work`, and charges its duration to the source. The resulting pause is capped, because the
+   * agent may have been suspended during the work.
+   */
   spend<T>(work: () => T): T {
     const startMs = this.#clock.nowMs()
     try {

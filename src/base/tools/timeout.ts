@@ -6,7 +6,10 @@ export interface Deferred<T = void> {
   readonly reject: (failure: Error) => void
 }
 
-/** Returns a promise with the functions that settle it, like `Promise.withResolvers` of Node 22. */
+/**
+ * Returns a promise together with its `resolve` and `reject` functions, like `Promise.withResolvers` in
+ * Node 22.
+ */
 export function deferred<T = void>(): Deferred<T> {
   let resolve: (value: T) => void = () => undefined
   let reject: (failure: Error) => void = () => undefined

@@ -4,7 +4,10 @@ import * as z from 'zod'
 import { hasCode, JobQueue, messageOf } from '../../tools/index.ts'
 import { EngineError, EngineUnreachableError } from '../errors.ts'
 
-/** The API version of Docker 20.10. Newer engines accept it, or report their minimum version. */
+/**
+ * The API version of Docker 20.10. Newer versions of Docker either accept it, or report a higher
+ * minimum version, which is then used instead.
+ */
 const API_VERSION = '1.41'
 /**
  * The default timeout of a request. It is long, because a container can take seconds to start on a slow
@@ -12,13 +15,14 @@ const API_VERSION = '1.41'
  */
 const RESPONSE_MS_MAX = 60_000
 /**
- * The timeout of the first request, which asks for the version. It is short, to detect a hung engine.
+ * The timeout of the first request, which asks for the API version. It is short so that a hung Docker
+ * daemon is detected quickly.
  */
 const VERSION_MS_MAX = 5_000
 const RESPONSE_BYTES_MAX = 16 * 2 ** 20
 /**
- * The maximum length of an error text that is not JSON. A proxy in front of the engine can answer with a
- * whole page.
+ * The maximum length of an error message that isn't JSON. A proxy in front of Docker may respond with
+ * an entire web page.
  */
 const MESSAGE_LENGTH_MAX = 1_000
 
@@ -37,20 +41,24 @@ interface RequestOptions {
   readonly body?: unknown
   readonly headers?: Readonly<Record<string, string>>
   readonly signal?: AbortSignal | undefined
-  /** Maximum time without a byte from the engine. 0: no limit, for requests that wait. */
+  /**
+   * How long to wait without receiving any data from Docker. Use 0 to disable the timeout for requests
+   * that are expected to block.
+   */
   readonly timeoutMs?: number
 }
 
 /**
- * A container engine. Each request has a connection of its own, so that no request waits for another.
+ * A client for Docker's HTTP API. Each request uses its own connection, so that no request has to wait
+ * for another.
  */
 export class DockerClient {
   /**
-   * The queue that limits how many containers start at once. If 200 start at once, the engine needs more
-   * than a minute for each response.
+   * Limits how many containers start at the same time. If 200 containers start at once, Docker takes
+   * more than a minute to respond to each request.
    */
   readonly starts = new JobQueue(4)
-  /** The queue in which networks are made, one at a time. */
+  /** Ensures that networks are created one at a time. */
   readonly networkChanges = new JobQueue()
   readonly #socketPath: string
   #version: Promise<string> | undefined
@@ -60,8 +68,8 @@ export class DockerClient {
   }
 
   /**
-   * Sends a request, and checks the response.
-   * @param path for example `/containers/json`, without the version of the API
+   * Sends a request, and parses the JSON response with `schema`.
+   * @param path the path without the API version, for example `/containers/json`
    * @throws EngineError, EngineUnreachableError
    */
   async ask<T>(
@@ -73,14 +81,18 @@ export class DockerClient {
     return this.#parse(await this.#read(await this.stream(method, path, options)), schema, path)
   }
 
-  /** Like `ask`, for a request whose response does not matter. */
+  /**
+   * Sends a request, waits for it to complete, and discards the response body.
+   * @throws EngineError, EngineUnreachableError
+   */
   async tell(method: string, path: string, options: RequestOptions = {}): Promise<void> {
     await this.#read(await this.stream(method, path, options))
   }
 
   /**
-   * Sends a request whose response has one JSON object in each line, such as events or the progress of a
-   * pull. @throws EngineError, EngineUnreachableError
+   * Sends a request, and yields each line of the response as a parsed JSON object. Docker uses this
+   * format for events and for the progress of a pull.
+   * @throws EngineError, EngineUnreachableError
    */
   async *lines<T>(
     method: string,
@@ -102,7 +114,10 @@ export class DockerClient {
     }
   }
 
-  /** Sends a request. The caller reads the response. @throws EngineError, EngineUnreachableError */
+  /**
+   * Sends a request, and returns the response as a stream for the caller to read.
+   * @throws EngineError, EngineUnreachableError
+   */
   async stream(method: string, path: string, options: RequestOptions = {}): Promise<IncomingMessage> {
     this.#version ??= this.#chooseVersion()
     const version = await this.#version.catch((failure: unknown) => {
@@ -141,7 +156,7 @@ export class DockerClient {
       sent.on('timeout', () => sent.destroy(new Error('it does not answer')))
       sent.on('error', failure => reject(this.#unreachable(failure)))
       sent.on('response', response => {
-        response.on('error', () => undefined) // the reader gets the error, too
+        response.on('error', () => undefined) // the code that reads the response also gets the error
         const { statusCode = 0 } = response
         if (statusCode < 400) return resolve(response)
         this.#read(response).then(text => reject(new EngineError(statusCode, messageIn(text))), reject)

@@ -2,7 +2,11 @@ import { EngineError } from '../errors.ts'
 import { Created, InspectedContainer } from '../responses.ts'
 import type { DockerClient } from './client.ts'
 
-/** Lists the containers that match any of the filters, the last started first. @throws EngineError, EngineUnreachableError */
+/**
+ * Lists the containers that match any of the filters, including stopped ones. The most recently started
+ * container comes first.
+ * @throws EngineError, EngineUnreachableError
+ */
 export async function listContainers(
   docker: DockerClient,
   ...filters: readonly Record<string, readonly string[]>[]
@@ -21,7 +25,10 @@ export function inspect(docker: DockerClient, id: string): Promise<InspectedCont
   return docker.ask('GET', `/containers/${id}/json`, InspectedContainer)
 }
 
-/** Returns 0 for a container that was never started. */
+/**
+ * Returns the time at which a container was started, in milliseconds since 1970, or 0 if it was never
+ * started.
+ */
 export function startedAtMs({ State }: InspectedContainer): number {
   return Math.max(0, Date.parse(State.StartedAt) || 0)
 }
@@ -30,6 +37,10 @@ export function isMissing(failure: unknown): boolean {
   return failure instanceof EngineError && failure.status === 404
 }
 
+/**
+ * Returns undefined for Docker's "not found" error (HTTP 404), and rethrows any other error. Intended
+ * for use with `catch`.
+ */
 export function ignoreMissing(failure: unknown): undefined {
   if (!isMissing(failure)) throw failure
 }

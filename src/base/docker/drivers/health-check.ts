@@ -4,17 +4,18 @@ import type { DockerClient } from './client.ts'
 const OUTPUT_CHARS_MAX = 4_096
 const READ_BYTES_MAX = 2 ** 20
 /**
- * Matches the error messages of dash, BusyBox, Bash and the engine for a command that cannot run. A
- * check with `|| exit 1` hides the shell's exit status, but not these messages.
+ * Matches the error messages that dash, BusyBox, Bash and Docker print for a command that cannot be
+ * run. A health check that ends in `|| exit 1` hides the shell's exit status, but not these messages.
  */
 const CANNOT_RUN =
   /^(\S*\/)?(ba|da|a)?sh: ((line )?\d+: )?\S+: ((command )?not found|Permission denied)\s*$|^OCI runtime exec failed/
 
 /**
- * Runs a container's health check as the engine would. There is no time limit, because the engine cannot
- * kill the command.
- * @param test such as `['CMD-SHELL', 'true']`
- * @returns the result. `ExitCode` is -1 if the check has exceeded the output limit and still runs
+ * Runs a container's health check in the same way as Docker does. There is no timeout, because Docker
+ * cannot kill the command. The third argument is the check's `Test` array, such as
+ * `['CMD-SHELL', 'true']`.
+ * @returns the exit code and the end of the output. `ExitCode` is -1 if the check exceeded the output
+ *   limit and is still running
  * @throws EngineError, EngineUnreachableError
  */
 export async function runHealthCheck(
@@ -24,7 +25,8 @@ export async function runHealthCheck(
   signal: AbortSignal,
 ): Promise<CheckResult> {
   const Cmd = kind === 'CMD-SHELL' ? ['/bin/sh', '-c', ...command] : command
-  const body = { Cmd, AttachStdout: true, AttachStderr: true, Tty: true } // with `Tty`, the output has no frames
+  // With `Tty`, Docker doesn't split the output into frames.
+  const body = { Cmd, AttachStdout: true, AttachStderr: true, Tty: true }
   const { Id } = await engine.ask('POST', `/containers/${id}/exec`, Created, { body, signal })
   const options = { body: { Tty: true }, signal, timeoutMs: 0 }
   let output = ''
@@ -38,10 +40,14 @@ export async function runHealthCheck(
   return { ExitCode: ExitCode ?? -1, Output: output }
 }
 
-/** Explains a failed check: returns its last line of output, and whether its command could not run. */
+/**
+ * Analyzes a failed health check. Returns the last line of its output, and whether its command could
+ * not be run at all.
+ */
 export function checkFailureOf({ ExitCode, Output = '' }: Partial<CheckResult>) {
   const lastLine = Output.split(/[\r\n]+/).findLast(text => text.trim() !== '')
-  // A shell ends with 126 or 127 if it cannot run a command. After a fallback such as `|| wget`, another line is last.
+  // A shell exits with 126 or 127 if it cannot run a command. Only the last line is matched, so that a
+  // check with a working fallback such as `|| wget` isn't reported as unable to run.
   const cannotRun = ExitCode === 126 || ExitCode === 127 || CANNOT_RUN.test(lastLine ?? '')
   return { cannotRun, lastLine: lastLine?.trim() }
 }

@@ -9,9 +9,10 @@ import type { DockerClient } from './client.ts'
 const Progress = z.object({ error: z.string().optional() })
 
 /**
- * Pulls an image if the engine does not have it.
- * @param isAlwaysPulled also looks for a newer image with the same name
- * @param signal ends the pull
+ * Pulls an image if Docker doesn't have it yet.
+ * @param isAlwaysPulled if true, pulls the image even if Docker has it, in case the registry has a
+ *   newer one with the same name
+ * @param signal cancels the pull
  * @throws EngineError, EngineUnreachableError
  */
 export async function pullImage(
@@ -29,7 +30,8 @@ export async function pullImage(
     })
   if (hasImage && !isAlwaysPulled) return
   const hasTag = /:[^/]*$/.test(image) // also true for `name@sha256:…`
-  const query = { fromImage: image, ...(!hasTag && { tag: 'latest' }) } // without a tag, all are pulled
+  // Without a tag, Docker would pull all tags.
+  const query = { fromImage: image, ...(!hasTag && { tag: 'latest' }) }
   const registry = registryOf(image)
   const credentials = credentialsFor(registry)
   const headers = credentials === undefined ? {} : { 'X-Registry-Auth': credentials }
@@ -50,7 +52,7 @@ export async function pullImage(
   throw new EngineError(500, `cannot pull the image ${image}: ${problem}${advice}`)
 }
 
-/** The key of Docker Hub in `config.json`, where `docker login` saves credentials. */
+/** Docker Hub's key in `config.json`, the file in which `docker login` saves credentials. */
 const DOCKER_HUB = 'https://index.docker.io/v1/'
 
 /** Returns the host name of an image's registry, or `DOCKER_HUB` if the image names no registry. */
@@ -60,8 +62,8 @@ function registryOf(image: string): string {
 }
 
 /**
- * Returns the credentials that `docker login` has saved, encoded for the header `X-Registry-Auth`.
- * Credential helpers are not used.
+ * Reads the credentials that `docker login` saved for a registry, and encodes them for the
+ * `X-Registry-Auth` header. Returns undefined if there are none. Credential helpers are not supported.
  */
 function credentialsFor(registry: string): string | undefined {
   const folder = process.env['DOCKER_CONFIG'] ?? join(homedir(), '.docker')
@@ -78,12 +80,12 @@ function credentialsFor(registry: string): string | undefined {
       identitytoken,
       serveraddress: registry,
     }
-    // The engine needs the padding, which Node's `base64url` leaves out.
+    // Convert to base64url by hand, because Docker requires the padding that Node's `base64url` omits.
     return Buffer.from(JSON.stringify(credentials))
       .toString('base64')
       .replaceAll('+', '-')
       .replaceAll('/', '_')
   } catch {
-    return undefined // nobody has logged in
+    return undefined // `config.json` is missing or unreadable, so there is no login
   }
 }

@@ -71,7 +71,7 @@ const whats = (page: { records: readonly object[] }) =>
 const statesAt = async (eventLog: EventLog, ms: number) =>
   (await eventLog.poolsAt(ms))?.servers.map(({ server, state }) => `${server} ${state}`)
 
-/** A log that collects its messages. */
+/** Returns a logger that collects its messages in `sentences`. */
 function recordingLog(): { log: Log; sentences: string[] } {
   const sentences: string[] = []
   const say = (_: object, sentence: string) => void sentences.push(sentence)
@@ -96,7 +96,7 @@ test('records are still there after a restart, and the index always grows', asyn
 test('a killed agent loses no record', async () => {
   const killed = await eventLogIn()
   killed.append(guard('one'))
-  await killed.flush() // without close and sync
+  await killed.flush() // The log is neither closed nor synced.
   expect(whats(await (await eventLogIn()).read({}))).toEqual(['one'])
 })
 
@@ -110,7 +110,7 @@ test('an event log that was cut anywhere still has all complete records, and can
   const records = (await (await eventLogIn()).read({})).records
   const isNearLineEnd = (at: number) => bytes.subarray(Math.max(0, at - 2), at + 2).includes(10)
   for (let at = 0; at <= bytes.length; at++) {
-    if (at % 20 !== 0 && !isNearLineEnd(at)) continue // each place within a line is like the others
+    if (at % 20 !== 0 && !isNearLineEnd(at)) continue // Away from the line ends, all positions behave alike.
     writeFileSync(join(directory, name), bytes.subarray(0, at))
     const { log, sentences } = recordingLog()
     const cut = await openEventLog({ directory, maxBytes }, { clock, log })
@@ -119,7 +119,8 @@ test('an event log that was cut anywhere still has all complete records, and can
     cut.append(guard('next'))
     const page = await cut.read({})
     const lines = bytes.subarray(0, at).toString().split('\n').length - 1
-    expect(page.records.slice(0, -1)).toEqual(records.slice(0, Math.max(0, lines - 1))) // the first line is the snapshot
+    // The first line is the snapshot.
+    expect(page.records.slice(0, -1)).toEqual(records.slice(0, Math.max(0, lines - 1)))
     expect(whats(page).at(-1)).toBe('next')
     expect(page.damaged).toBe(0)
     expect(new Set(page.records.map(({ index }) => index)).size).toBe(page.records.length)
@@ -145,8 +146,9 @@ test('an event log with damaged bytes loses only the records that contain them',
     const eventLog = await openEventLog({ directory, maxBytes }, { clock, log: silentLog })
     const last = eventLog.append(guard('next'))
     const page = await eventLog.read({ limit: 1000 })
-    const line = bytes.subarray(0, at).toString('latin1').split('\n').length - 1 // 0 is the snapshot
-    const undamaged = records.filter((_, i) => i + 1 !== line && i !== line) // a damaged newline also damages the next line
+    const line = bytes.subarray(0, at).toString('latin1').split('\n').length - 1 // Line 0 is the snapshot.
+    // A corrupted newline also damages the next line.
+    const undamaged = records.filter((_, i) => i + 1 !== line && i !== line)
     expect(page.records).toEqual(expect.arrayContaining(undamaged))
     expect(page.records.at(-1)?.index).toBe(last)
     await eventLog.poolsAt(clock.wallMs())
@@ -231,7 +233,7 @@ test('the event log stays below its size limit, drops the oldest records, and st
   eventLog.append(receipt(change('1', 'ready')))
   const sizes: number[] = []
   for (let i = 0; i < 9000; i++) {
-    clock.advance(3_600_000) // slowly enough for the share of one kind
+    clock.advance(3_600_000) // Slow enough to stay within the quota for one kind of record.
     eventLog.append(guard(`${i} ${'x'.repeat(200)}`))
     if (i % 100 === 0) await eventLog.flush()
     if (i % 500 === 0) sizes.push(onDisk())
@@ -356,7 +358,7 @@ test('a disk that hangs delays nobody, and memory stays limited', async () => {
   expect(eventLog.problem).toMatch(/faster than the disk/)
   const read = eventLog.read({})
   await vi.waitFor(async () => {
-    clock.advance(1_000) // the time that a read waits
+    clock.advance(1_000) // The time for which a read waits for the disk.
     expect(whats(await Promise.race([read, Promise.resolve({ records: [] })]))).toEqual(['first'])
   }, 60_000)
   isHanging = false
@@ -462,7 +464,7 @@ test('a directory that was deleted is created again, and the event log still kno
   eventLog.append(receipt(change('1', 'ready')))
   await eventLog.flush()
   rmSync(directory, { recursive: true })
-  clock.advance(200) // the next sync notices it
+  clock.advance(200) // The next sync notices the deletion.
   await vi.waitFor(() => expect(eventLog.problem).toMatch(/ENOENT/), 60_000)
   expect((await eventLog.read({})).records).toEqual([])
   expect(await eventLog.poolsAt(clock.wallMs())).toBeUndefined()

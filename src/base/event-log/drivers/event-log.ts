@@ -32,30 +32,34 @@ export interface EventLogDeps {
 }
 
 /**
- * The delay from a write to the next sync. A sync takes up to 30 ms, so one sync covers many records. A
- * power failure during the delay can lose these records. A killed agent loses none of them, because the
- * kernel still writes them.
+ * The delay between a write and the next fsync. An fsync takes up to 30 ms, so the delay lets one fsync
+ * cover many records. A power failure during the delay can lose those records, but killing the agent
+ * doesn't, because the kernel still writes them.
  */
 const SYNC_MS = 200
 const RETRY_MS = 5_000
-/** Maximum number of bytes that wait for the disk. 5,000 joins at once need a third of it. */
+/**
+ * The maximum number of bytes that may be queued for writing. If 5,000 members join at once, their
+ * records use a third of this.
+ */
 const QUEUE_BYTES_MAX = 4 * 1024 * 1024
 const BATCH_BYTES_MAX = 256 * 1024
-/** If the disk hangs, `read` and `close` wait no longer than this for queued records. */
+/** If the disk hangs, `read` and `close` wait at most this long for queued records to be written. */
 const WAIT_MS_MAX = 1_000
 /**
- * Number of indexes to skip after a restart. A power failure can delete the newest records,
- * but clients may already know their indexes, so new records must not get the same ones.
+ * The number of indexes to skip after a restart. A power failure can lose the newest records even
+ * though clients have already seen their indexes, so new records must not reuse those indexes.
  */
 const RESTART_SKIP = 10_000
 /**
- * The share of the event log that one kind of record may fill at once, and again in each day. A member
- * can cause records of all kinds but `agent`. Even a flood of these ten kinds needs a day to fill the log.
+ * The fraction of the event log that one kind of record may fill in a burst. The same amount is allowed
+ * again each day. Other members can trigger every kind of record except `agent`, and with this limit
+ * even a flood of all ten kinds takes a day to fill the log.
  */
 const KIND_SHARE = 1 / 20
 const DAY_MS = 86_400_000
 
-/** A time during which the event log cannot be written. The records of this time are lost. */
+/** A period during which the event log cannot be written. The records from this period are lost. */
 interface Gap {
   lostCount: number
   readonly reason: string
@@ -67,8 +71,8 @@ interface QueuedRecord {
 }
 
 /**
- * Opens the event log. Never throws: if the directory cannot be used, logs this and retries
- * later.
+ * Opens the event log. Never throws: if the directory cannot be used, the error is logged and the event
+ * log retries later.
  */
 export async function openEventLog(config: EventLogConfig, deps: EventLogDeps): Promise<EventLog> {
   const eventLog = new EventLog(config, deps)
@@ -82,7 +86,10 @@ export class EventLog implements AsyncDisposable {
   readonly #deps: EventLogDeps
   readonly #writer: SegmentWriter
   readonly #quota: Quota
-  /** The servers of all pools. Each record is applied when it leaves the queue. */
+  /**
+   * The current servers of all pools. Each record is applied to this state when it leaves the write
+   * queue.
+   */
   #pools = new Pools()
   /** Time of the last record that was applied to `#pools`, or 0. */
   #lastAt = 0
@@ -112,7 +119,7 @@ export class EventLog implements AsyncDisposable {
     })
   }
 
-  /** A sentence that says why the event log cannot be written. Undefined while writing works. */
+  /** A message that explains why the event log cannot be written, or undefined while writing works. */
   get problem(): string | undefined {
     if (this.#gap === undefined) return undefined
     const { reason, lostCount } = this.#gap
@@ -134,7 +141,7 @@ export class EventLog implements AsyncDisposable {
     return Number.isFinite(minAt) ? minAt : undefined // infinite if unknown
   }
 
-  /** The index at which the oldest segment begins. Older records were deleted. */
+  /** The index at which the oldest segment begins. Records with lower indexes have been deleted. */
   get firstIndex(): number {
     return this.#writer.segments[0]?.firstIndex ?? 0
   }
@@ -144,7 +151,7 @@ export class EventLog implements AsyncDisposable {
     return this.#nextIndex - 1
   }
 
-  /** Returns the size of the segments that begin after an index. */
+  /** Returns the total size in bytes of the segments that begin after the given index. */
   bytesAfter(index: number): number {
     return sumOf(
       this.#writer.segments.filter(({ firstIndex }) => firstIndex > index),
@@ -160,7 +167,11 @@ export class EventLog implements AsyncDisposable {
     }
   }
 
-  /** @returns the index of the entry's last record */
+  /**
+   * Queues an entry for writing, and notifies the listeners. A large entry may be split into several
+   * records.
+   * @returns the index of the entry's last record
+   */
   append(entry: EventLogEntry): number {
     const at = this.#wallMs()
     try {
@@ -179,7 +190,10 @@ export class EventLog implements AsyncDisposable {
     return this.#nextIndex - 1
   }
 
-  /** Reads records. Never throws: logs and skips segments that cannot be read. */
+  /**
+   * Reads one page of records that match the query. Never throws: a segment that cannot be read is
+   * logged and skipped.
+   */
   read(query: EventLogQuery): Promise<EventLogPage> {
     const onError = (path: string, failure: unknown) =>
       this.#deps.log.warn({ path, reason: messageOf(failure) }, 'part of the event log cannot be read')
@@ -187,16 +201,16 @@ export class EventLog implements AsyncDisposable {
   }
 
   /**
-   * Rebuilds the pools of a past time.
+   * Reconstructs the pools as they were at an earlier time.
    * @param ms wall clock time in milliseconds since 1970
-   * @returns undefined if the event log has no records of that time
-   * @throws the system's error if the event log cannot be read
+   * @returns undefined if the event log has no records from that time
+   * @throws if the event log's files cannot be read
    */
   poolsAt(ms: number): Promise<PastPools | undefined> {
     return this.#readWhenWritten(() => readPools(this.#writer.segments, ms))
   }
 
-  /** Waits until all appended records are written or lost. */
+  /** Waits until every appended record has been either written or dropped. */
   async flush(): Promise<void> {
     while (this.#writing !== undefined) await this.#writing
   }
@@ -210,7 +224,7 @@ export class EventLog implements AsyncDisposable {
 
   async #close(): Promise<void> {
     await this.flush()
-    this.#quota.report() // only ends its timer
+    this.#quota.report() // called only to cancel the quota's timer
     this.#retryPause?.cancel()
     this.#syncTimer?.cancel()
     await this.#syncing
@@ -236,7 +250,10 @@ export class EventLog implements AsyncDisposable {
     return this.close()
   }
 
-  /** Waits for queued records, then reads. Only one read runs at a time, to limit memory. */
+  /**
+   * Waits for the queued records to be written, and then calls `read`. Only one read runs at a time, to
+   * limit memory use.
+   */
   #readWhenWritten<T>(read: () => Promise<T>): Promise<T> {
     return this.#reads.run(() => this.#waitBriefly(this.flush()).then(read))
   }
@@ -254,7 +271,7 @@ export class EventLog implements AsyncDisposable {
 
   /** Writes until the queue is empty or the disk fails. Never rejects. */
   async #writeQueue(): Promise<void> {
-    await Promise.resolve() // records that are appended now are written together
+    await Promise.resolve() // yield, so that records appended in the same tick are written together
     for (;;) {
       if (this.#gap === undefined && this.#queue.length > 0) await this.#writeBatch()
       else if (this.#gap !== undefined && this.#retryPause === undefined) await this.#retry(this.#gap)
@@ -271,7 +288,7 @@ export class EventLog implements AsyncDisposable {
       batch = this.#takeBatch().filter(
         ({ record: { kind }, line }) => kind === 'agent' || this.#quota.take(kind, line.length),
       )
-      if (batch.length === 0) return // the queue can also be dropped while the segment is started
+      if (batch.length === 0) return // the queue may also have been dropped while the segment was being started
       const times = batch.map(({ record }) => record.at)
       const bytes = Buffer.concat(batch.map(({ line }) => line))
       await this.#writer.append(bytes, Math.min(...times), Math.max(...times))
@@ -281,10 +298,7 @@ export class EventLog implements AsyncDisposable {
     }
   }
 
-  /**
-   * Takes the records for one write from the queue, and updates the event log's copy of the
-   * pools.
-   */
+  /** Removes the records for one write from the queue, and applies them to `#pools`. */
   #takeBatch(): QueuedRecord[] {
     let bytes = 0
     const bytesMax = Math.min(BATCH_BYTES_MAX, this.#writer.bytesLeft())
@@ -333,7 +347,7 @@ export class EventLog implements AsyncDisposable {
         'the newest event log file cannot be read; starting a new file',
       )
     this.#isLoaded = true
-    this.#pools = this.#pools.appliedTo(loaded.pools) // adds the changes that are only in memory
+    this.#pools = this.#pools.appliedTo(loaded.pools) // keeps the changes that exist only in memory
     this.#lastAt = Math.max(this.#lastAt, loaded.lastAt)
     if (loaded.segments.length > 0)
       this.#nextIndex = Math.max(this.#nextIndex, loaded.lastIndex + RESTART_SKIP)
@@ -341,13 +355,13 @@ export class EventLog implements AsyncDisposable {
   }
 
   /**
-   * Tries to write again, in a new segment. The snapshot at its start includes the changes of
-   * the lost records.
+   * Tries to resume writing, in a new segment. The snapshot at the start of that segment includes the
+   * changes from the lost records.
    */
   async #retry(gap: Gap): Promise<void> {
     try {
       if (!this.#isLoaded) await this.#load()
-      await this.#startSegment(this.#nextIndex++) // `++`: each segment needs its own name
+      await this.#startSegment(this.#nextIndex++) // uses up an index, so that each segment gets a unique name
     } catch (failure) {
       return await this.#handleFailure(failure, [])
     }
@@ -359,7 +373,7 @@ export class EventLog implements AsyncDisposable {
 
   /**
    * Handles a disk error: starts a gap, drops the queued records, and schedules a retry.
-   * @param batch records that have left the queue, but could not be written
+   * @param batch the records that were already removed from the queue, but could not be written
    */
   async #handleFailure(failure: unknown, batch: readonly QueuedRecord[]): Promise<void> {
     const gap = this.#startGap(messageOf(failure))
@@ -383,7 +397,9 @@ export class EventLog implements AsyncDisposable {
     return this.#gap
   }
 
-  /** Drops the queued records, but applies them to `#pools` for the next snapshot. */
+  /**
+   * Drops the queued records. They are still applied to `#pools`, so that the next snapshot is correct.
+   */
   #dropQueue(gap: Gap): void {
     this.#applyToPools(this.#queue)
     gap.lostCount += this.#queue.length

@@ -13,7 +13,7 @@ interface NewestSegment {
   readonly lastAt: number
   readonly snapshotBytes: number
   readonly damagedLines: number
-  /** Size of an incomplete last line, for example after the agent was killed. */
+  /** The size of an incomplete last line, which can be left behind if the agent is killed. */
   readonly incompleteBytes: number
   /** Set if the segment cannot be read, for example because of a bad sector. */
   readonly readError?: string
@@ -23,20 +23,23 @@ export interface LoadedEventLog extends NewestSegment {
   readonly segments: readonly Segment[]
 }
 
-/** Number of indexes to skip after an unreadable segment. It is more than any segment can hold. */
+/**
+ * The number of indexes to skip after an unreadable segment. It is larger than the number of records
+ * that any segment can hold.
+ */
 const UNREADABLE_SKIP = 1e9
 
 /**
- * Loads the event log from its directory. Reads the whole newest segment, but only the start of the
- * older segments.
- * @throws the system's error
+ * Loads the event log from its directory. Reads the entire newest segment, but only the start of each
+ * older segment.
+ * @throws if the directory cannot be created or listed
  */
 export async function loadEventLog(directory: string): Promise<LoadedEventLog> {
   await makeDirectory(directory, 0o700)
   const segments = await listSegments(directory)
   for (const [i, segment] of segments.slice(0, -1).entries()) {
-    // The next segment's snapshot has the earliest and latest time in `segment`. If they are
-    // unknown, a query for any time must read `segment`.
+    // The time range of `segment` is stored in the next segment's snapshot. If that snapshot can't be
+    // read, the range stays unknown, and every query by time has to read `segment`.
     const next = await firstSnapshot(segments[i + 1]?.path as string).catch(() => undefined)
     if (next?.previous !== undefined) Object.assign(segment, next.previous)
   }
@@ -72,7 +75,7 @@ async function readNewest(segment: Segment): Promise<NewestSegment> {
       }
       const record = changesPools(head.kind) ? decodeLine(bytes) : undefined
       if (record !== undefined) pools.apply(record)
-      if (head.kind === 'snapshot') result.snapshotBytes += bytes.length + 1 // with the newline
+      if (head.kind === 'snapshot') result.snapshotBytes += bytes.length + 1 // + 1 for the newline
       result.lastIndex = Math.max(result.lastIndex, head.index)
       result.lastAt = head.at
       minAt = Math.min(minAt, head.at)
@@ -88,7 +91,7 @@ async function completePools(newest: Pools, segments: readonly Segment[]): Promi
   let pools = newest
   for (let first = segments.length - 2; first >= 0 && !pools.isComplete; first--) {
     pools = new Pools()
-    // Skips unreadable segments, because an incomplete result is better than none.
+    // Skip unreadable segments, because an incomplete result is better than none.
     for (const { path } of segments.slice(first)) await replay(pools, path).catch(() => undefined)
   }
   return pools

@@ -9,11 +9,14 @@ import { linesIn, type Segment } from './segments.ts'
 export interface PastPools {
   readonly servers: readonly PoolServer[]
   readonly agent: LastAgentEvent | undefined
-  /** False if servers can be missing, because records are damaged. */
+  /** False if some servers may be missing because records are damaged. */
   readonly isComplete: boolean
 }
 
-/** Reads one page from as few segments as possible. Skips segments that cause an error. */
+/**
+ * Reads one page of records that match the query, opening as few segments as possible. A segment that
+ * cannot be read is reported to `onError` and skipped.
+ */
 export async function readPage(
   segments: readonly Segment[],
   query: EventLogQuery,
@@ -27,7 +30,8 @@ export async function readPage(
     try {
       await readInto(builder, path)
     } catch (failure) {
-      if (!hasCode(failure, 'ENOENT')) onError(path, failure) // ENOENT: deleted meanwhile
+      // ENOENT means that the segment was deleted in the meantime.
+      if (!hasCode(failure, 'ENOENT')) onError(path, failure)
     }
     if (builder.hasMore) break
   }
@@ -39,15 +43,15 @@ async function readInto(builder: PageBuilder, path: string): Promise<void> {
     for (const { bytes, isIncomplete } of lines) {
       const head = readHead(bytes)
       if (head !== undefined) builder.add(bytes, head)
-      else if (!isIncomplete) builder.damaged++ // the agent may still be writing an incomplete line
+      else if (!isIncomplete) builder.damaged++ // an incomplete line may still be being written
     }
     builder.dropExcess()
   }
 }
 
 /**
- * True if the segment may contain records that match the query.
- * @param nextFirstIndex the first index of the next segment. Default: there is no next segment
+ * Returns true if the segment may contain records that match the query.
+ * @param nextFirstIndex the first index of the next segment. Omit it if there is no next segment
  */
 function mayContain(
   segment: Segment,
@@ -61,17 +65,17 @@ function mayContain(
 }
 
 /**
- * Rebuilds the pools as they were at the time `ms`. If the clock was set back and passed `ms` twice, the
- * later moment is used.
- * @returns undefined if the event log has no records of that time
+ * Reconstructs the pools as they were at the time `ms`. If the clock was set back, so that `ms`
+ * occurred twice, the later occurrence is used.
+ * @returns undefined if the event log has no records from that time
  */
 export async function readPools(
   currentSegments: readonly Segment[],
   ms: number,
 ): Promise<PastPools | undefined> {
-  const segments = [...currentSegments] // a copy: the event log can remove segments meanwhile
+  const segments = [...currentSegments] // copied, because segments can be removed during the read
   const last = segments.findLastIndex(({ minAt }) => minAt <= ms)
-  // If the snapshot of a segment is damaged, the pools are rebuilt from one segment earlier.
+  // If a segment's snapshot is damaged, start again from the segment before it.
   for (let first = last; first >= 0; first--) {
     const pools = new Pools()
     let segmentsRead = 0
@@ -105,8 +109,9 @@ export async function replay(
   path: string,
   untilMs = Number.POSITIVE_INFINITY,
 ): Promise<void> {
-  // Records with a time after `untilMs`. They are applied only if a record from before
-  // `untilMs` follows: the clock was set back after them, so they are older.
+  // Hold back the records whose time is after `untilMs`. If a record from before `untilMs` follows
+  // them, the clock must have been set back, so they actually happened earlier and are applied after
+  // all.
   let pending: AnyRecord[] = []
   for await (const lines of linesIn(path))
     for (const { bytes } of lines) {
@@ -121,12 +126,15 @@ export async function replay(
     }
 }
 
-/** True for the kinds of records that `Pools` uses. */
+/** Returns true for the kinds of record that affect `Pools`. */
 export function changesPools(kind: string): boolean {
   return kind === 'snapshot' || kind === 'receipt' || kind === 'check' || kind === 'agent'
 }
 
-/** Reads part 1 of a segment's snapshot. Returns undefined if it is damaged. */
+/**
+ * Reads the first part of the snapshot at the start of a segment. Returns undefined if that record is
+ * damaged.
+ */
 export async function firstSnapshot(path: string): Promise<SnapshotRecord | undefined> {
   for await (const lines of linesIn(path)) {
     const bytes = lines[0]?.bytes

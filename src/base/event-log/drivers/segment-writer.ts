@@ -5,31 +5,38 @@ import type { Pools } from '../pools.ts'
 import type { LoadedEventLog } from './loading.ts'
 import { type Segment, segmentPath } from './segments.ts'
 
-/** Opens a file for appending. @param isNew if true, the file must not exist yet */
+/**
+ * Opens a file for appending.
+ * @param isNew if true, the file must not exist yet
+ */
 export type OpenFile = (path: string, isNew: boolean) => Promise<FileHandle>
 
 export const openFile: OpenFile = (path, isNew) => open(path, isNew ? 'ax' : 'a', 0o600)
 
 /**
- * A full event log usually has at least this many segments, so deleting the oldest loses little.
+ * A full event log normally consists of at least this many segments, so that deleting the oldest
+ * segment loses only a small part of the history.
  */
 const SEGMENTS_MIN = 16
 /** The maximum size of a segment. Reading a segment of this size takes about 20 ms. */
 const SEGMENT_BYTES_MAX = 4 * 1024 * 1024
 
 export interface EventLogConfig {
-  /** Created with mode 0700 if it is missing. Each event log needs its own directory. */
+  /**
+   * The directory of the segment files. It is created with mode 0700 if it is missing. Each event log
+   * needs a separate directory.
+   */
   readonly directory: string
   /**
-   * The size limit on disk. The oldest records are deleted to stay below it. With large snapshots, the
-   * event log can still exceed the limit.
+   * The size limit on disk. The oldest records are deleted to stay below it, although very large
+   * snapshots can still push the event log over the limit.
    */
   readonly maxBytes: number
 }
 
 /**
- * Appends records to the newest segment, and starts new segments. Throws the system's errors.
- * Call `abandon` after an error: it removes incomplete records from the end of the file.
+ * Appends records to the newest segment, and starts new segments. Its methods throw on file system
+ * errors. After an error, call `abandon` to remove any incomplete record from the end of the file.
  */
 export class SegmentWriter {
   readonly #config: EventLogConfig
@@ -45,12 +52,12 @@ export class SegmentWriter {
     this.#segmentBytes = Math.min(SEGMENT_BYTES_MAX, Math.floor(config.maxBytes / SEGMENTS_MIN))
   }
 
-  /** Sorted from old to new. */
+  /** The segments, oldest first. */
   get segments(): readonly Segment[] {
     return this.#segments
   }
 
-  /** Continues the newest segment on the disk. Sets `segments` even if it throws. */
+  /** Resumes writing to the newest segment on disk. `segments` is set even if this method throws. */
   async continueFrom(loaded: LoadedEventLog): Promise<void> {
     const { segments, snapshotBytes, incompleteBytes, readError } = loaded
     this.#segments = [...segments]
@@ -66,8 +73,8 @@ export class SegmentWriter {
   }
 
   /**
-   * Returns the free space in the newest segment. It is infinite while the segment has only its
-   * snapshot, so that the first record always fits.
+   * Returns the number of bytes that still fit into the newest segment. The result is infinite while
+   * the segment contains only its snapshot, so that the first record always fits.
    */
   bytesLeft(): number {
     const last = this.#segments.at(-1)
@@ -114,12 +121,16 @@ export class SegmentWriter {
     last.maxAt = Math.max(last.maxAt, maxAt)
   }
 
-  /** Writes the data to the disk. Also throws if somebody has deleted or moved the file. */
+  /**
+   * Flushes the newest segment to disk. Also throws if the file was deleted or moved by another
+   * program.
+   */
   async sync(): Promise<void> {
     const last = this.#segments.at(-1)
     if (this.#file === undefined || last === undefined) return
     await this.#file.datasync()
-    const isStillNewest = last === this.#segments.at(-1) // if not, `last` may be deleted by now
+    // An older segment may have been deleted on purpose by now.
+    const isStillNewest = last === this.#segments.at(-1)
     if (isStillNewest) await access(last.path)
   }
 
@@ -128,7 +139,7 @@ export class SegmentWriter {
     const last = this.#segments.at(-1)
     const file = this.#file
     this.#file = undefined
-    // If these calls fail too, the file may end with an incomplete line. Readers skip it.
+    // If these calls fail too, the file may end with an incomplete line, which readers skip.
     await file?.close().catch(() => undefined)
     if (last !== undefined) await truncate(last.path, last.bytes).catch(() => undefined)
   }
@@ -140,8 +151,8 @@ export class SegmentWriter {
   }
 
   /**
-   * Returns a segment's maximum size. At least half of it is left for records after the
-   * snapshot.
+   * Returns the maximum size of a segment. The size grows with the snapshot, so that at least half of
+   * the segment is left for records.
    */
   #segmentBytesMax(snapshotBytes: number): number {
     return Math.max(this.#segmentBytes, 2 * snapshotBytes)
@@ -158,7 +169,7 @@ export class SegmentWriter {
     return Buffer.concat(lines)
   }
 
-  /** Deletes the oldest segments until `maxBytes` leaves room for `neededBytes`. */
+  /** Deletes the oldest segments until another `neededBytes` fit within `maxBytes`. */
   async #removeOldest(neededBytes: number): Promise<void> {
     let total = this.#segments.reduce((sum, segment) => sum + segment.bytes, 0)
     while (total + neededBytes > this.#config.maxBytes) {

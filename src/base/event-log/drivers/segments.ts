@@ -7,14 +7,17 @@ const CHUNK_BYTES = 256 * 1024
 const NEWLINE = 0x0a
 
 /**
- * A file of the event log. It starts with its own snapshot of the pools. The file's name is the
- * index of the first record after this snapshot.
+ * One file of the event log. Each segment starts with a snapshot of the pools, and is named after the
+ * index of the first record that follows the snapshot.
  */
 export interface Segment {
   readonly path: string
   readonly firstIndex: number
   bytes: number
-  /** Earliest and latest time of the records. Infinite if unknown. */
+  /**
+   * `minAt` and `maxAt` are the earliest and latest times of the segment's records. They are infinite
+   * if unknown.
+   */
   minAt: number
   maxAt: number
 }
@@ -24,8 +27,8 @@ export function segmentPath(directory: string, firstIndex: number): string {
 }
 
 /**
- * Lists a directory's segments from old to new. Ignores other files.
- * @throws the system's error
+ * Lists the segments in a directory, oldest first. Other files are ignored.
+ * @throws if the directory cannot be read
  */
 export async function listSegments(directory: string): Promise<Segment[]> {
   const segments: Segment[] = []
@@ -50,13 +53,16 @@ export interface SegmentLine {
   readonly isIncomplete: boolean
 }
 
-/** Yields the lines of a file, chunk by chunk. @throws the system's error */
+/**
+ * Reads a file in chunks, and yields the lines of each chunk as an array.
+ * @throws if the file cannot be read
+ */
 export async function* linesIn(path: string): AsyncGenerator<SegmentLine[]> {
   const file = await open(path, 'r')
   try {
     let rest: Buffer = Buffer.alloc(0) // the start of a line that ends in a later chunk
     let restOffset = 0
-    let isTooLong = false // true inside a line that is too long for a record; its bytes are dropped
+    let isTooLong = false // true while skipping a line that is too long to be a record
     for (;;) {
       const { bytesRead, buffer } = await file.read(Buffer.allocUnsafe(CHUNK_BYTES), 0, CHUNK_BYTES)
       if (bytesRead === 0) break

@@ -1,6 +1,7 @@
 /**
- * Builds the address, TLS options and credentials for a server. They come from settings, and from the
- * environment variables of the server's own tool, such as Consul.
+ * Builds the address, TLS options and credentials for connecting to an external server. They come from
+ * Muster's settings, and from the environment variables that the server's own client uses, such as
+ * Consul's.
  */
 import { isIP } from 'node:net'
 import { hasCode, messageOf, parseHostPort, quoteLine, readRegularFile } from '../../tools/index.ts'
@@ -15,11 +16,14 @@ export interface RemoteAddress {
   readonly name: string
   readonly socket: { readonly host: string; readonly port: number } | { readonly socketPath: string }
   readonly usesTls: boolean
-  /** The prefix of each request's path, for a server behind a proxy. Empty, or for example `/consul`. */
+  /**
+   * The prefix that is added to each request's path if the server is behind a proxy, for example
+   * `/consul`. Empty if there is none.
+   */
   readonly prefix: string
 }
 
-/** Certificates and keys as PEM. */
+/** TLS settings. Certificates and keys are in PEM format. */
 export interface Tls {
   readonly ca?: string | undefined
   readonly cert?: string | undefined
@@ -36,17 +40,19 @@ export interface Connection {
   /** The headers for every request, with names in lower case. */
   readonly headers: Readonly<Record<string, string>>
   /**
-   * Limits which local users may receive the credentials. Set it if requests carry a token or a
+   * Restricts which local users may receive the credentials. Set this if requests carry a token or a
    * password.
    */
   readonly secret?: Secret | undefined
 }
 
 /**
- * Reads `host`, `host:port`, `tcp://…`, `http://…`, `https://…` or `unix:///path`.
- * @param port for an address without a port. With `http://` and `https://`, 80 and 443 are used instead
- * @param usesTls for an address without `http://` or `https://`
- * @throws an error for the operator
+ * Parses an address of the form `host`, `host:port`, `tcp://…`, `http://…`, `https://…` or
+ * `unix:///path`.
+ * @param port the port to use if the address has none. For `http://` and `https://`, the defaults are
+ *   80 and 443 instead
+ * @param usesTls whether to use TLS if the address doesn't start with `http://` or `https://`
+ * @throws an error with a message for the operator if the address is invalid
  */
 export function toEndpoint(address: string, port: number, usesTls: boolean): RemoteAddress {
   const [, scheme = 'tcp', authority = '', path = ''] =
@@ -69,12 +75,15 @@ export function toEndpoint(address: string, port: number, usesTls: boolean): Rem
   return { name, socket, usesTls: scheme === 'tcp' ? usesTls : scheme === 'https', prefix }
 }
 
-/** True if the settings ask for TLS. Addresses without a scheme then use TLS. */
+/** Returns true if any TLS setting is present, in which case addresses without a scheme use TLS. */
 export function asksForTls({ ca_file, cert_file, server_name }: TlsFiles): boolean {
   return [ca_file, cert_file, server_name].some(value => value !== undefined)
 }
 
-/** @throws an error for the operator */
+/**
+ * Reads the certificate and key files that the TLS settings name.
+ * @throws an error with a message for the operator if a file cannot be read
+ */
 export async function readTls({ ca_file, cert_file, key_file, server_name }: TlsFiles): Promise<Tls> {
   const read = (path: string | undefined) => (path === undefined ? undefined : readSmallFile(path))
   return {
@@ -86,8 +95,10 @@ export async function readTls({ ca_file, cert_file, key_file, server_name }: Tls
 }
 
 /**
- * Reads a token from the file at `path`. Without a path, uses the token in `given`. Trims white space.
- * @throws an error for the operator. Its message does not show the token
+ * Reads a token from the file at `path`, or uses `given` if there is no path. Surrounding whitespace is
+ * trimmed. Returns undefined if there is no token.
+ * @throws an error with a message for the operator if the file is unreadable or empty, or if the token
+ *   isn't one line of ASCII. The message never contains the token
  */
 export async function readToken(path: string | undefined, given?: string): Promise<string | undefined> {
   const token = (path === undefined ? given : await readSmallFile(path))?.trim()
@@ -97,7 +108,11 @@ export async function readToken(path: string | undefined, given?: string): Promi
   return token || undefined
 }
 
-/** Reads a boolean environment variable as Go does. @returns undefined if the variable is not set */
+/**
+ * Parses a boolean environment variable in the same way as Go.
+ * @returns undefined if the environment variable is not set
+ * @throws if the value is not a boolean
+ */
 export function readFlag(
   env: Readonly<Record<string, string | undefined>>,
   name: string,
@@ -115,9 +130,10 @@ export interface Credentials {
 }
 
 /**
- * Returns the user, and the password from `password_file`. Only the final newline is removed, because a
- * password can have spaces.
- * @throws an error for the operator
+ * Returns the user name, together with the password from `password_file`. Returns undefined unless both
+ * settings are present. Only the file's final newline is removed, because a password can contain
+ * spaces.
+ * @throws an error with a message for the operator if the file is unreadable or empty
  */
 export async function readLogin(
   given: { readonly user?: string | undefined; readonly password_file?: string | undefined } = {},
@@ -129,7 +145,10 @@ export async function readLogin(
   return { user, password }
 }
 
-/** Reads a file of up to 1 MiB. @throws an error for the operator */
+/**
+ * Reads a file of up to 1 MiB.
+ * @throws an error with a message for the operator if the file cannot be read
+ */
 export async function readSmallFile(path: string): Promise<string> {
   try {
     return await readRegularFile(path, FILE_BYTES_MAX)
@@ -139,7 +158,7 @@ export async function readSmallFile(path: string): Promise<string> {
   }
 }
 
-/** Returns the options for `node:tls` and `node:https`. */
+/** Converts a connection's TLS settings to options for `node:tls` and `node:https`. */
 export function tlsOptionsOf({ tls }: Pick<Connection, 'tls'>) {
   const { ca, cert, key, serverName: servername, skipsVerify } = tls
   return { ca, cert, key, ...(servername && { servername }), rejectUnauthorized: skipsVerify !== true }
@@ -159,7 +178,10 @@ const NETWORK_PROBLEMS: Readonly<Record<string, string>> = {
   EPROTO: 'does not speak TLS, or refuses the client certificate',
 }
 
-/** Describes a socket error, such as `refuses the connection`. The caller puts the address before it. */
+/**
+ * Describes a socket error with a phrase such as `refused the connection`. The caller puts the server's
+ * address in front of the phrase.
+ */
 export function networkProblem(failure: unknown): string {
   const { code = '' } = failure as NodeJS.ErrnoException
   if (code.startsWith('HPE_'))

@@ -1,4 +1,4 @@
-/** The client against servers that misbehave. */
+/** Tests the HTTP client against servers that misbehave. */
 import { once } from 'node:events'
 import { createServer, type RequestListener } from 'node:http'
 import type { AddressInfo } from 'node:net'

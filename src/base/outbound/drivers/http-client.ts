@@ -1,6 +1,6 @@
 /**
- * HTTP for registries and log servers: several addresses, TLS, a deadline for each wait, and a limit for
- * each response.
+ * An HTTP client for registries and log servers. It supports TLS and multiple addresses per server, and
+ * enforces a timeout on every wait and a size limit on every response.
  */
 import { type IncomingHttpHeaders, type IncomingMessage, request as plainRequest } from 'node:http'
 import type { Socket } from 'node:net'
@@ -9,41 +9,52 @@ import { type Clock, formatAge, messageOf, quoteLine } from '../../tools/index.t
 import { type Connection, type RemoteAddress, networkProblem, tlsOptionsOf } from './connection.ts'
 import { localPortProblem } from './local-port.ts'
 
-/** The default size limit of a response. Consul's response for 5,000 instances has about 10 MiB. */
+/**
+ * The default size limit of a response. For comparison, Consul's response for 5,000 instances is about
+ * 10 MiB.
+ */
 const RESPONSE_BYTES_MAX = 32 * 2 ** 20
 /**
- * The maximum number of items in one array or object. Validating a million items would block the agent for many
- * seconds. The limit is still high, because Swarm also lists tasks that have ended.
+ * The maximum number of items in one array or object, because validating a million items would block
+ * the agent for many seconds. The limit still has to be high, because Swarm also lists tasks that have
+ * exited.
  */
 const ITEMS_MAX = 50_000
-/** The limit for all arrays of a response together. The schema needs over 1 kB for each invalid item. */
+/**
+ * The maximum total number of items in all arrays of a response. Schema validation uses over 1 kB of
+ * memory for each invalid item.
+ */
 const ALL_ITEMS_MAX = 250_000
-/** The limit of `{` and `[`, checked before `JSON.parse`. That needs 9 s and 1 GB for 32 MiB of `{}`. */
+/**
+ * The maximum number of `{` and `[` characters in a response. It is checked before parsing, because
+ * `JSON.parse` takes 9 s and 1 GB of memory for 32 MiB of `{}`.
+ */
 const BRACKETS_MAX = 1_000_000
 const ERROR_BYTES_MAX = 16 * 2 ** 10
 /**
- * Only secrets of at least this length are hidden. A shorter secret could match any word of a response.
+ * Only secrets of at least this length are redacted, because a shorter secret could match ordinary
+ * words in a response.
  */
 const SECRET_LENGTH_MIN = 6
 const HIDDEN = '***'
 /**
- * The size of the read buffer. The caller of `watch` pauses between two batches of events. With Node's
- * default of 16 kB, each batch would hold only one large event.
+ * The size of the read buffer. The caller of `watch` pauses between batches of events, and with Node's
+ * default of 16 kB each batch would contain only one large event.
  */
 const READ_AHEAD_BYTES = 4 * 2 ** 20
 const RESPONSE_MS_MAX = 10_000
 /** The connect timeout. If packets are dropped, the next address is tried after this time. */
 const CONNECT_MS_MAX = 3_000
 /**
- * The idle time before TCP keepalive probes begin. They detect a dead connection during a long poll
- * after about 15 s.
+ * The idle time before TCP keepalive probes begin. With this value, a dead connection is detected after
+ * about 15 s during a long poll.
  */
 const KEEP_ALIVE_MS = 5_000
 
 export interface HttpRequest {
   /** Default: `GET`. */
   readonly method?: string
-  /** The URL path, with a leading slash. The caller must URL-encode the names in it. */
+  /** The URL path, with a leading slash. The caller must URL-encode any names that it inserts. */
   readonly path: string
   readonly query?: Readonly<Record<string, string | number | readonly string[] | undefined>>
   /** The request body. A `Buffer` is sent unchanged, and any other value as JSON. */
@@ -55,11 +66,11 @@ export interface HttpRequest {
   /** The size limit of the response. Only `ask` uses it. Default: 32 MiB. */
   readonly responseBytesMax?: number
   /**
-   * If true, the request's token or password is also hidden in a successful response, as it is in errors.
-   * Set it if text from the response is shown to people.
+   * If true, the request's token or password is redacted from successful responses too, not only from
+   * errors. Set this if text from the response is shown to users.
    */
   readonly hidesSecrets?: boolean
-  /** A password in `body`. It is hidden in errors, as the secrets in headers are. */
+  /** A password that `body` contains. It is redacted from errors, just like the secrets in headers. */
   readonly password?: string
   readonly signal: AbortSignal
 }
@@ -72,8 +83,8 @@ export interface HttpResponse<T> {
 }
 
 /**
- * The server has answered with a status of 300 or more. Redirects are not followed, so that the token
- * goes to no other server.
+ * Thrown when the server responds with a status of 300 or higher. Redirects are not followed, so that
+ * the token is never sent to another server.
  */
 export class StatusError extends Error {
   readonly status: number
@@ -93,9 +104,10 @@ export class StatusError extends Error {
   }
 
   /**
-   * Searches the body for a pattern. It uses the original body, because replacing a short token by `***`
-   * could damage a name that contains the same letters.
-   * @returns the pattern's first group, or else the whole match. `***` if the result is a secret
+   * Searches the response body for a pattern. The search uses the unredacted body, because replacing a
+   * short token with `***` could corrupt a name that contains the same letters.
+   * @returns the pattern's first capture group, or the whole match if it has none. Returns `***` if
+   *   that value is a secret, and undefined if nothing matches
    */
   find(pattern: RegExp): string | undefined {
     const [match, found = match] = pattern.exec(this.#body) ?? []
@@ -104,24 +116,29 @@ export class StatusError extends Error {
 }
 
 /**
- * A client for one registry or log server. It switches to the server's next address after a network
- * error, an invalid response, or a status of 500 or more. Its error messages are written to be used inside
- * a sentence for the operator.
+ * An HTTP client for one registry or log server. After a network error, an invalid response, or a
+ * status of 500 or higher, it switches to the server's next address. Its error messages are worded so
+ * that they can be embedded in a message for the operator.
  */
 export class HttpClient {
   readonly #clock: Clock
   readonly #connect: () => Promise<Connection>
   #turn = 0
 
-  /** @param connect is called for each request, so that it can read a new token or certificate */
+  /**
+   * @param connect called for every request, so that a new token or certificate takes effect
+   *   immediately
+   */
   constructor(clock: Clock, connect: () => Promise<Connection>) {
     this.#clock = clock
     this.#connect = connect
   }
 
   /**
-   * Sends a request, and checks its JSON. An empty body is `undefined`.
-   * @throws StatusError, or an Error
+   * Sends a request, and validates the JSON response with `schema`. An empty body is parsed as
+   * `undefined`.
+   * @throws StatusError for a status of 300 or higher, and an Error for a network failure or an invalid
+   *   response
    */
   async ask<T>(request: HttpRequest, schema: z.ZodType<T>): Promise<HttpResponse<T>> {
     using exchange = await this.#open(request)
@@ -143,8 +160,8 @@ export class HttpClient {
   }
 
   /**
-   * Like `ask`, for a stream with one JSON document per line. Documents that arrive together are yielded
-   * as one batch.
+   * Works like `ask`, but for a streamed response with one JSON document per line. Documents that
+   * arrive together are yielded as one batch.
    */
   async *watch<T>(request: HttpRequest, schema: z.ZodType<T>): AsyncGenerator<T[]> {
     using exchange = await this.#open(request)
@@ -167,15 +184,16 @@ export class HttpClient {
   }
 
   /**
-   * Switches to the next address. Call it if a response has a good status, but its body reports an error.
+   * Switches to the server's next address. Call this if a response has a success status, but its body
+   * reports an error.
    */
   useNextAddress(): void {
     this.#turn++
   }
 
   /**
-   * Sends the request. If an address accepts no connection, tries the next address at once. This is
-   * safe, because nothing was sent yet.
+   * Sends the request. If connecting to an address fails, immediately tries the next address, which is
+   * safe because nothing has been sent yet.
    */
   async #open(request: HttpRequest) {
     const connection = await this.#connect()
@@ -243,10 +261,10 @@ export class HttpClient {
     try {
       const response = await new Promise<IncomingMessage>((resolve, reject) => {
         sent.on('error', reject).once('response', resolve)
-        // After the status 101, Node only closes the request.
+        // After a 101 response, Node closes the request without emitting `response` or `error`.
         sent.once('close', () => reject(Object.assign(new Error('closed'), { code: 'ECONNRESET' })))
       })
-      response.on('error', () => undefined) // the reader gets the error, too
+      response.on('error', () => undefined) // the code that reads the response also gets the error
       const { statusCode = 0 } = response
       if (statusCode >= 300) {
         const { text } = await readUpTo(response, ERROR_BYTES_MAX)
@@ -263,7 +281,7 @@ export class HttpClient {
 class NotConnectedError extends Error {}
 class GarbageError extends Error {}
 
-/** Creates the request and begins to connect. Nothing is sent before the caller calls `sent.end`. */
+/** Creates the request and starts connecting. Nothing is sent until the caller calls `sent.end`. */
 async function prepare(endpoint: RemoteAddress, connection: Connection, request: HttpRequest) {
   const { method = 'GET', path, query = {}, body } = request
   const parameters = new URLSearchParams(
@@ -335,7 +353,10 @@ function hasTooManyBrackets(text: string): boolean {
   return true
 }
 
-/** Returns the limit of items that the JSON exceeds, at any depth. Undefined if it exceeds none. */
+/**
+ * Checks the number of items at every depth of a parsed JSON value. Returns the limit that is exceeded,
+ * or undefined if none is.
+ */
 function exceededLimit(json: unknown): number | undefined {
   let allItems = 0
   for (const open = [json]; open.length > 0; ) {
@@ -351,7 +372,8 @@ function exceededLimit(json: unknown): number | undefined {
 }
 
 /**
- * Extracts the error message from a body. Kubernetes, Docker, etcd and Elasticsearch wrap it in JSON.
+ * Extracts the error message from a response body. Kubernetes, Docker, etcd and Elasticsearch all wrap
+ * the message in JSON.
  */
 function messageIn(body: string): string {
   try {
@@ -363,7 +385,7 @@ function messageIn(body: string): string {
 }
 
 /**
- * Replaces the secrets in a text by `***`. Some servers repeat a wrong token or password in their
+ * Replaces the secrets in a string with `***`. Some servers echo a rejected token or password in their
  * response, and `muster status` shows that response to other users.
  */
 function withoutSecrets(text: string, secrets: readonly string[]): string {
@@ -371,8 +393,9 @@ function withoutSecrets(text: string, secrets: readonly string[]): string {
 }
 
 /**
- * Returns the secrets, also as JSON spells them. The longest comes first, because hiding a part of a
- * secret would leave its rest visible.
+ * Lists a request's secrets, both as they are and in their JSON-escaped form. They are sorted longest
+ * first, because redacting a shorter secret that is part of a longer one would leave the rest of the
+ * longer one visible.
  */
 function secretsOf({ headers }: Connection, password = ''): string[] {
   const secrets = Object.values(headers).flatMap(value => {

@@ -1,30 +1,35 @@
 /**
- * Checks which user owns a local port before a secret is sent there without TLS. Any user of a host can
- * listen on a free port, and could so steal the secret.
+ * Checks which user owns a local port before a secret is sent to it without TLS. Any user on a host can
+ * listen on a free port, and could steal the secret that way.
  */
 import { stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { canonicalIp, findAccount, listenersBehind } from '../../tools/index.ts'
 
-/** Says which local users may receive a token or a password. Root and the agent's user always may. */
+/**
+ * Specifies which local users may receive a token or password. Root and the agent's own user are always
+ * allowed.
+ */
 export interface Secret {
   /** The system users under which the server usually runs, such as `consul`. */
   readonly users: readonly string[]
   /**
-   * The file that holds the secret. Its owner is trusted, because the owner can read the secret anyway.
-   * Undefined if the secret comes from a variable or a kubeconfig.
+   * The file that holds the secret. The file's owner is trusted, because the owner can read the secret
+   * anyway. Undefined if the secret comes from an environment variable or a kubeconfig.
    */
   readonly file: string | undefined
 }
 
-/** A cache of user names. Each lookup starts two processes, and blocks the agent meanwhile. */
+/**
+ * A cache of user names, because each lookup starts two processes and blocks the agent while they run.
+ */
 const namesByUid = new Map<number, string | undefined>()
 
 /**
  * Checks whether the peer of a connected socket may receive a secret.
- * @returns the reason against it, as a text to put after the address. Undefined if the peer is trusted,
- * or is on another host
+ * @returns the reason why it may not, as a phrase that follows the peer's address in a message.
+ *   Undefined if the peer is trusted or is on another host
  */
 export async function localPortProblem(socket: Socket, secret: Secret): Promise<string | undefined> {
   const { remoteAddress: ip, remotePort: port, localAddress, localPort } = socket
@@ -49,7 +54,8 @@ function mayBeThisHost(farIp: string, nearIp: string): boolean {
   const own = Object.values(networkInterfaces()).flatMap((all = []) =>
     all.map(({ address }) => plain(address)),
   )
-  // The list leaves out links without a carrier. A connection from such a link cannot have left this host.
+  // `networkInterfaces` omits interfaces that have no carrier. If the socket's local address is missing
+  // from the list, it belongs to such an interface, so the connection cannot have left this host.
   return own.includes(far) || !own.includes(near)
 }
 

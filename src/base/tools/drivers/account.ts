@@ -8,24 +8,24 @@ export interface Account {
   readonly name: string
   readonly uid: number
   readonly gid: number
-  /** The ids of all its groups. */
+  /** The IDs of all the groups that the user belongs to. */
   readonly groups: readonly number[]
   readonly home: string
 }
 
 /**
- * One component of a path: a file, directory or link. A user who can change it controls where the path
- * leads.
+ * One component of a path: a file, directory or symlink. A user who can modify a component controls
+ * what the path resolves to.
  */
 export interface PathEntry {
   readonly path: string
   readonly uid: number
   readonly gid: number
-  /** The users who can change the entry besides its owner. */
+  /** Who can modify the entry, apart from its owner. */
   readonly sharedWith: 'nobody' | 'group' | 'all'
   /**
-   * True if other users can only create the path's next component, but cannot replace it later. That is
-   * the case in a sticky directory such as /tmp, while that component does not exist yet.
+   * True if other users can create the path's next component, but can't replace it once it exists. This
+   * applies to a sticky directory such as /tmp in which that component doesn't exist yet.
    */
   readonly canOnlyCreate?: boolean
 }
@@ -37,15 +37,19 @@ const LINKS_MAX = 40
 const STICKY = 0o1000
 
 /**
- * Returns the path of a program of the system. PATH is not used, because it can lead to an application's
- * files.
+ * Returns the absolute path of a system program. It doesn't search PATH, because PATH can include
+ * directories that an application controls.
  */
 export function systemProgram(name: string): string {
   const paths = SYSTEM_DIRECTORIES.map(directory => `${directory}/${name}`)
   return paths.find(path => existsSync(path)) ?? `/usr/bin/${name}`
 }
 
-/** Looks up a user by name or uid. @returns undefined if there is no such user. @throws if the host cannot start the lookup */
+/**
+ * Looks up a user by name or uid.
+ * @returns undefined if there is no such user
+ * @throws if the host lacks the resources to start the lookup (EAGAIN or ENOMEM)
+ */
 export function findAccount(user: string): Account | undefined {
   const outputOf = (program: string, ...args: string[]) =>
     execFileSync(systemProgram(program), args, { encoding: 'utf8', timeout: LOOKUP_MS, stdio: 'pipe' })
@@ -60,8 +64,8 @@ export function findAccount(user: string): Account | undefined {
 }
 
 /**
- * Returns a `setpriv` prefix that runs a command with this user's ids. `setpriv` itself runs as root, so
- * it must not get the environment variables of an application.
+ * Returns a `setpriv` command prefix that runs a command as the given user. `setpriv` itself runs as
+ * root, so it must not receive an application's environment variables.
  */
 export function commandAs(
   { uid, gid, groups }: Pick<Account, 'uid' | 'gid' | 'groups'>,
@@ -72,8 +76,8 @@ export function commandAs(
 }
 
 /**
- * Returns the components of a path that a user other than root can change. Follows links. If the path
- * does not exist, checks who can create it.
+ * Returns the components of a path that a user other than root can modify, following symlinks. If the
+ * path doesn't exist, the result shows who can create it.
  */
 export function foreignEntriesOf(path: string): PathEntry[] {
   const entries: PathEntry[] = []
@@ -99,7 +103,7 @@ export function foreignEntriesOf(path: string): PathEntry[] {
   return entries.filter(isForeign)
 }
 
-/** Tells whether the account owns the file or directory, or may write to it. */
+/** Returns true if the user owns the file or directory, or has permission to write to it. */
 export function canChange(account: Account, { uid, gid, sharedWith }: PathEntry): boolean {
   if (uid === account.uid || sharedWith === 'all') return true
   return sharedWith === 'group' && account.groups.includes(gid)
@@ -115,14 +119,16 @@ function missingIn(directory: string): PathEntry[] {
 }
 
 /**
- * Reads the owner and the write permissions of a path. Returns an empty list if the path is missing.
- * @param options.isPassed true for a directory in which the path's next component exists
+ * Reads the owner and the write permissions of a path. Returns a list with one entry, or an empty list
+ * if the path doesn't exist.
+ * @param options.isPassed true if the path is a directory that is only traversed on the way to an
+ *   existing entry
  */
 function entryOf(path: string, { isPassed = false } = {}): PathEntry[] {
   const stats = statsOf(path)
   if (stats === undefined) return []
   const { uid, gid } = stats
-  // In a directory such as /tmp, only the owner of an entry can replace it.
+  // In a sticky directory such as /tmp, only the owner of an entry can replace it.
   const isSticky = isPassed && (stats.mode & STICKY) !== 0
   const mode = isSticky || stats.isSymbolicLink() || stats.isCharacterDevice() ? 0 : stats.mode
   return [{ path, uid, gid, sharedWith: mode & 0o002 ? 'all' : mode & 0o020 ? 'group' : 'nobody' }]

@@ -37,7 +37,7 @@ test('the first write to a path removes the temporary files of killed processes,
     'fileX1.tmp',
   ]
   for (const name of [...torn, ...others]) await writeFile(join(directory, name), 'half of i')
-  await mkdir(join(directory, `file.${dead}-3.tmp`)) // a directory, so not a temporary file
+  await mkdir(join(directory, `file.${dead}-3.tmp`)) // A directory is never treated as a temporary file.
   await symlink(join(directory, 'file.tmp'), join(directory, `file.${dead}-4.tmp`))
   await writeFileAtomic(join(directory, 'file'), 'new')
   expect((await readdir(directory)).sort()).toEqual([...others, 'file', `file.${dead}-3.tmp`].sort())

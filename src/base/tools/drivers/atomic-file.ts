@@ -3,10 +3,10 @@ import { basename, dirname, join } from 'node:path'
 import { hasCode } from '../errors.ts'
 
 /**
- * Replaces a file. Readers see either the old content or the new one, also after a crash.
- * @param mode mode of the new file. The mode of the old file is not kept
- * @throws the system's error. Then the old file remains, except after an error of
- * `syncDirectory`
+ * Replaces a file atomically. Readers see either the old content or the new content, even after a
+ * crash.
+ * @param mode the mode of the new file. The old file's mode is not preserved
+ * @throws the system error. The old file is then unchanged, unless the error came from `syncDirectory`
  */
 export async function writeFileAtomic(
   path: string,
@@ -33,7 +33,7 @@ export async function replaceFile(
     await rename(temporary, path)
   } catch (failure) {
     await rm(temporary, { force: true })
-    // Node.js names no file if a write fails, for example on a full disk.
+    // When a write fails, for example on a full disk, Node.js doesn't include the path in the error.
     if (failure instanceof Error && !('path' in failure)) failure.message += ` '${path}'`
     throw failure
   } finally {
@@ -56,18 +56,24 @@ const CLEANED_PATHS_MAX = 1000
 
 async function removeLeftoverTemporariesOnce(path: string): Promise<void> {
   if (cleanedPaths.has(path)) return
-  if (cleanedPaths.size >= CLEANED_PATHS_MAX) cleanedPaths.clear() // to clean a path again does no harm
+  if (cleanedPaths.size >= CLEANED_PATHS_MAX) cleanedPaths.clear() // cleaning a path again is harmless
   cleanedPaths.add(path)
   await removeLeftoverTemporaries(path)
 }
 
-/** Maximum number of names to read from a directory, because `/tmp` can have very many. */
+/**
+ * The maximum number of entries to read from a directory, because a directory such as `/tmp` can be
+ * huge.
+ */
 const ENTRIES_MAX = 10_000
-/** The end of a temporary file's name: `.812.tmp` or `.812-2.tmp` for process 812. */
+/**
+ * Matches the suffix of a temporary file's name, such as `.812.tmp` or `.812-2.tmp` for process 812.
+ */
 const TEMPORARY_PATTERN = /^\.([1-9]\d{0,6})(-\d{1,6})?\.tmp$/
 
 /**
- * Removes temporary files of processes that were killed while they wrote `path`. Never throws.
+ * Removes the temporary files left behind by processes that were killed while writing `path`. Never
+ * throws.
  */
 export async function removeLeftoverTemporaries(path: string): Promise<void> {
   for (const name of await namesStartingWith(path)) {
@@ -93,16 +99,19 @@ async function namesStartingWith(path: string): Promise<string[]> {
   return names
 }
 
-/** True if the process that wrote the temporary file has ended. */
+/** Returns true if the process that wrote the temporary file has exited. */
 async function isLeftover(temporary: string, pid: number): Promise<boolean> {
   if (pid !== process.pid) return !isRunning(pid)
-  // In a container, a killed process can have had the same pid. Its files are older than this
-  // process.
+  // In a container, an earlier process may have had the same pid as this one. Its files were written
+  // before this process started.
   const stats = await lstat(temporary).catch(() => undefined)
   return stats !== undefined && stats.mtimeMs < Date.now() - process.uptime() * 1000
 }
 
-/** Checks with signal 0, because `/proc` can hide the processes of other users. */
+/**
+ * Tests whether a process exists by sending it signal 0, because `/proc` can hide other users'
+ * processes.
+ */
 function isRunning(pid: number): boolean {
   try {
     return process.kill(pid, 0)
@@ -132,7 +141,8 @@ export async function syncDirectory(path: string): Promise<void> {
 }
 
 /**
- * Creates a directory and its parents. Avoids Node's `recursive`, which can hang in `/proc`.
+ * Creates a directory and its parents. Avoids the `recursive` option of `mkdir`, which can hang in
+ * `/proc`.
  */
 export async function makeDirectory(path: string, mode?: number): Promise<void> {
   try {
@@ -142,7 +152,7 @@ export async function makeDirectory(path: string, mode?: number): Promise<void> 
     if (!hasCode(failure, 'ENOENT') || dirname(path) === path) throw failure
     await makeDirectory(dirname(path), mode)
     await mkdir(path, mode).catch((again: unknown) => {
-      if (!hasCode(again, 'EEXIST')) throw again // else another call has just made it
+      if (!hasCode(again, 'EEXIST')) throw again // EEXIST means that a concurrent call just created it
     })
   }
 }

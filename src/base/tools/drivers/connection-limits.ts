@@ -7,18 +7,20 @@ const OF_UNTRUSTED_MAX = 128
 const OF_MEMBERS_MAX = 256
 
 /**
- * Limits the connections that have not authenticated yet. There are three limits: per IP address, for
- * all untrusted peers together, and for all members together.
- * A new connection is never refused. Instead, the address with the most connections loses its oldest
- * connection. So a peer that needs only a few ms always gets through.
- * @returns a function to call when a connection has authenticated. It frees that connection from the
- * limits
+ * Limits the number of connections that haven't authenticated yet. There are three limits: one per IP
+ * address, one for all untrusted peers together, and one for all members together.
+ *
+ * A new connection is never refused. Instead, the oldest connection of the address with the most
+ * connections is closed, so that a peer that authenticates within a few milliseconds always gets
+ * through.
+ * @returns a function to call when a connection has authenticated, which exempts the connection from
+ *   the limits
  */
 export function limitConnections(
   server: Server,
   isMember: (ip: string) => boolean,
 ): (socket: Socket) => void {
-  /** Maps each connection to the IP address of its peer. The oldest connection is first. */
+  /** Maps each connection to its peer's IP address, with the oldest connection first. */
   const ofUntrusted = new Map<Socket, string>()
   const ofMembers = new Map<Socket, string>()
   server.on('connection', (socket: Socket) => {
@@ -35,7 +37,8 @@ export function limitConnections(
     open.delete(oldest)
     oldest.destroy()
   })
-  // TLS wraps a connection in another socket, so it is found by its address and port.
+  // TLS wraps a connection in a different socket object, so find the original by its remote address and
+  // port.
   return shown => {
     for (const open of [ofUntrusted, ofMembers])
       for (const [socket, ip] of open)

@@ -1,15 +1,19 @@
 import { readFileSync } from 'node:fs'
 
-/** Matches the init programs of containers. They start the container's command, and exit with it. */
+/**
+ * Matches the init programs used in containers, which start the container's command and exit when it
+ * does.
+ */
 const INIT = /^(tini|docker-init|catatonit|dumb-init)$/
 /**
- * Finds the container's id in `/proc/self/mountinfo`. Engines mount /etc/hostname from a folder that is
- * named after the id.
+ * Extracts the container's ID from `/proc/self/mountinfo`. Container runtimes mount /etc/hostname from
+ * a directory that is named after the ID.
  */
 const CONTAINER_ID = /\/([0-9a-f]{64})\/(?:userdata\/)?hostname /
 
 /**
- * True if this is the main process of a container, so that the container stops when the process exits.
+ * Returns true if this is the main process of a container, which means that the container stops when
+ * this process exits.
  */
 export function isMainOfContainer(): boolean {
   return process.pid === 1 || INIT.test(readText(`/proc/${process.ppid}/comm`).trim())
@@ -20,8 +24,8 @@ export function isRoot(): boolean {
 }
 
 /**
- * Returns the host name. In a container, appends the start of the container's id, because several
- * containers can have the same `hostname`.
+ * Returns the host name. In a container, it appends the first four characters of the container's ID,
+ * because several containers can have the same `hostname`.
  */
 export function uniqueHostName(hostName: string, mounts = readText('/proc/self/mountinfo')): string {
   const id = CONTAINER_ID.exec(mounts)?.[1]
@@ -33,7 +37,10 @@ export function hasHostName(name: string, hostName: string): boolean {
   return name.startsWith(hostName) && /^-[0-9a-f]{4}$/.test(name.slice(hostName.length))
 }
 
-/** A place whose files do not last: a tmpfs, the layer of a container, or a volume without a name. */
+/**
+ * A kind of storage whose files don't persist: a tmpfs, a container's writable layer, or an anonymous
+ * Docker volume.
+ */
 export type TemporaryStorage = 'memory' | 'container' | 'anonymous-volume'
 
 /**
@@ -51,7 +58,8 @@ export function temporaryStorageOf(
       return { root, point: point.replaceAll('\\040', ' '), type: / - (\S+)/.exec(line)?.[1] }
     })
     .filter(({ point }) => point === '/' || `${directory}/`.startsWith(`${point}/`))
-  // Of two mounts at one point, the later one counts.
+  // The innermost mount applies. If two mounts have the same mount point, the later one hides the
+  // earlier one.
   const mount = around.toSorted((a, b) => a.point.length - b.point.length).at(-1)
   if (mount?.type === 'tmpfs' || mount?.type === 'ramfs') return 'memory'
   if (/\/volumes\/[0-9a-f]{64}\/_data$/.test(mount?.root ?? '')) return 'anonymous-volume'

@@ -14,7 +14,8 @@ export function diskUsageOf(
 ): Promise<number> {
   const du = [systemProgram('du'), '-sxH', unit === 'bytes' ? '--block-size=1' : '--inodes', path]
   return new Promise(resolve => {
-    // `du` prints a sum even if files vanish while it counts.
+    // Ignore errors if there is output, because `du` still prints a total when files disappear while it
+    // counts.
     execFile(systemProgram('nice'), du, { timeout: COUNT_MS_MAX, signal }, (error, output) =>
       resolve(Number.parseInt(output, 10) || (error?.killed ? Infinity : 0)),
     )

@@ -9,19 +9,19 @@ export interface HookCall {
   /** The command line. It runs with `/bin/sh -c`, as the agent's user. */
   readonly command: string
   /**
-   * Environment variables to add to the agent's own. Control characters in them become spaces, because
-   * some values come from other members.
+   * Environment variables to add to the agent's environment. Control characters in the values are
+   * replaced with spaces, because some values come from other members.
    */
   readonly env?: Readonly<Record<string, string>>
-  /** The values that the result must not show. */
+  /** Secret values to redact from the problem that `runHook` returns. */
   readonly secrets?: readonly string[] | undefined
   /** The text for stdin. Default: none. */
   readonly input?: string
   /** After this time, the command and its children are killed. Default: 30 s. */
   readonly timeoutMs?: number
   /**
-   * An abort kills the command and its children. If the abort's reason is a string, the result of
-   * `runHook` begins with that string.
+   * Aborting this signal kills the command and its children. If the abort reason is a string, the
+   * result of `runHook` begins with that string.
    */
   readonly signal?: AbortSignal
 }
@@ -29,9 +29,11 @@ export interface HookCall {
 const TIMEOUT_MS = 30_000
 
 /**
- * Runs an operator's command once. Never rejects. The caller decides about a retry, with `backoffMs`.
- * @returns undefined after exit status 0. Otherwise the problem, with the last line of the output and
- * without secrets, such as `exit status 7: "curl: Failed to connect"`
+ * Runs an operator's command once, and never rejects. Retrying is up to the caller, which can use
+ * `backoffMs`.
+ * @returns undefined if the command exited with status 0. Otherwise, a description of the failure that
+ *   includes the last line of output with secrets redacted, such as
+ *   `exit status 7: "curl: Failed to connect"`
  */
 export async function runHook(call: HookCall, clock: Clock): Promise<string | undefined> {
   const { command, env = {}, input = '', timeoutMs = TIMEOUT_MS, signal } = call
@@ -56,7 +58,8 @@ export async function runHook(call: HookCall, clock: Clock): Promise<string | un
     if (result.exitStatus === 0) return undefined
     const how = killedBecause ?? result.signal ?? `exit status ${result.exitStatus}`
     const lines = Buffer.from(result.output).toString().trim().split('\n')
-    // The first line of a long output can begin inside a secret.
+    // Truncated output can start in the middle of a secret, which redaction would miss, so drop the
+    // first line.
     if (result.output.length >= OUTPUT_BYTES_MAX) lines.shift()
     const lastLine = hideValues(lines.at(-1) ?? '', call.secrets)
     return [how, quoteLine(hideSecrets(lastLine))].filter(Boolean).join(': ')

@@ -86,7 +86,8 @@ test('a process with another start time or boot id is not signalled', async () =
 })
 
 test('a zombie counts as dead, although kill(pid, 0) succeeds', async () => {
-  // The child ends only after the shell has become `sleep`, because the shell could reap it.
+  // The child waits to exit until its parent shell has become `sleep`, because the shell could
+  // otherwise reap it.
   const child = 'until grep -q sleep /proc/$$/comm; do :; done'
   const parent = started(['sh', '-c', `sh -c "${child}" & echo $!; exec sleep 60`])
   const [line] = (await once(parent.stdout as NodeJS.ReadableStream, 'data')) as [Buffer]
@@ -107,7 +108,8 @@ test('the members of a group can be signalled after their leader has died', asyn
   expect(isAlive(member)).toBe(true)
   expect(signalGroup(identity, 'SIGKILL')).toBe(true)
   while (isAlive(member)) await new Promise(resolve => setImmediate(resolve))
-  while (signalGroup(identity, 'SIGKILL')) await new Promise(resolve => setImmediate(resolve)) // until init reaps it
+  // Waits until init has reaped the process.
+  while (signalGroup(identity, 'SIGKILL')) await new Promise(resolve => setImmediate(resolve))
 })
 
 test('a process with another file at the same path holds no lock', { tags: 'root' }, async () => {

@@ -22,8 +22,8 @@ class LockError extends MusterError {
 }
 
 /**
- * A lock on a file. The kernel releases the lock when no process has `fd` open any more.
- * To give the lock to a child process, let the child inherit `fd`, then call `release`.
+ * A lock on a file. The kernel releases the lock once no process has `fd` open. To hand the lock to a
+ * child process, let the child inherit `fd`, and then call `release`.
  */
 export class FileLock implements Disposable {
   readonly path: string
@@ -63,7 +63,8 @@ export async function lockFile(path: string): Promise<FileLock | undefined> {
     if (isLocked && isSameFile(path, lock.fd)) return lock
     lock.release()
     if (!isLocked) return undefined
-    // The file was deleted or replaced meanwhile, so other processes cannot see this lock.
+    // The file was deleted or replaced in the meantime, so other processes can't see this lock. Try
+    // again.
   }
   throw new LockError(`cannot lock ${path}: other processes keep replacing the file`)
 }
@@ -86,13 +87,15 @@ export async function waitForLock(
 }
 
 /**
- * Finds other processes that have the file open. Processes of other users can be missing. Device and inode decide,
- * because the same path can be another file in another mount namespace.
+ * Returns the pids of the other processes that have the file open. Other users' processes may be
+ * missing from the result. Files are compared by device and inode, because the same path can refer to a
+ * different file in another mount namespace.
  */
 export function lockHolders(path: string): number[] {
   const [name, { dev, ino }] = [basename(realpathSync(path)), statSync(path)]
   const isFile = (link: string) => {
-    if (basename(readlinkSync(link)) !== name) return false // `stat` can hang on a network file system
+    // Compare names first, because `stat` can hang on a network file system.
+    if (basename(readlinkSync(link)) !== name) return false
     const file = statSync(link)
     return file.dev === dev && file.ino === ino
   }
@@ -107,8 +110,8 @@ export function lockHolders(path: string): number[] {
 const BUSY_STATUS = 75
 
 /**
- * Locks an open file. Node cannot call flock(2), so the command `flock` inherits the
- * descriptor and locks it. The lock belongs to the open file, so it stays when `flock` exits.
+ * Locks an open file. Node can't call flock(2), so the `flock` command inherits the descriptor and
+ * locks it. The lock belongs to the open file, so it remains in place after `flock` exits.
  * @returns false if another process holds the lock
  */
 async function lockDescriptor(fd: number): Promise<boolean> {

@@ -1,4 +1,4 @@
-/** This host's addresses. Notices that this host has got another address, for example by DHCP. */
+/** Lists this host's IP addresses, and detects when its address changes, for example through DHCP. */
 import { existsSync, readFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
@@ -9,7 +9,7 @@ import type { Scope } from '../scope.ts'
 const WATCH_INTERVAL_MS = 2_000
 const LINK_LOCAL = /^(fe80:|169\.254\.)/i
 
-/** Returns for example `10.0.0.5 (eth0), 172.17.0.1 (docker0)`. */
+/** Formats this host's IP addresses for a message, such as `10.0.0.5 (eth0), 172.17.0.1 (docker0)`. */
 export function ownAddressesText(): string {
   const texts = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) =>
     addresses
@@ -20,10 +20,10 @@ export function ownAddressesText(): string {
 }
 
 /**
- * Watches the network interface that has `ip`, to notice when another address replaces `ip`. An
+ * Watches the network interface that has `ip`, to detect when another address replaces `ip`. An
  * interface that has no address or no link is not reported as changed.
- * @param onLook is called after each check, with the addresses that have replaced `ip`. Usually the list
- * is empty
+ * @param onLook called after each check with the addresses that have replaced `ip`, which is usually an
+ *   empty list
  */
 export function watchAddress(
   ip: string,
@@ -32,7 +32,7 @@ export function watchAddress(
   scope: Scope,
 ): void {
   const name = Object.keys(networkInterfaces()).find(key => ipsOf(key).includes(ip))
-  if (name === undefined) return // for example an address of NAT in `advertise`
+  if (name === undefined) return // `ip` isn't local, such as a NAT address in `advertise`
   scope.run(async signal => {
     for (;;) {
       await sleep(clock, WATCH_INTERVAL_MS, signal).catch(() => undefined)
@@ -47,7 +47,7 @@ function ipsOf(name: string): string[] {
   try {
     return networkInterfaces()[name]?.map(({ address }) => address) ?? []
   } catch {
-    return [] // no file descriptor is free
+    return [] // out of file descriptors
   }
 }
 
@@ -56,8 +56,9 @@ const IPV6_TABLE = '/proc/net/if_inet6'
 const UNSTABLE = 0x01 | 0x08 | 0x20 | 0x40
 
 /**
- * Returns this host's global IPv6 addresses that are fit for DNS: no temporary or deprecated one, and none on `lo`.
- * @param table the text of `/proc/net/if_inet6`
+ * Returns this host's global IPv6 addresses that are suitable for DNS records. Temporary and deprecated
+ * addresses are excluded, as are addresses on `lo` and on Docker's bridges.
+ * @param table the contents of `/proc/net/if_inet6`
  */
 export function stableIpv6s(
   table = existsSync(IPV6_TABLE) ? readFileSync(IPV6_TABLE, 'utf8') : '',
@@ -69,7 +70,9 @@ export function stableIpv6s(
   })
 }
 
-/** Returns the IP addresses of all network interfaces. In a container, this includes overlay networks. */
+/**
+ * Returns the IP addresses of all network interfaces. In a container, this includes overlay networks.
+ */
 export function interfaceIps(): string[] {
   return Object.values(networkInterfaces()).flatMap((all = []) => all.map(({ address }) => address))
 }

@@ -42,7 +42,7 @@ test('a port that a socket holds without listening is not free', async () => {
   await once(server, 'listening')
   const localPort = portAfter(freePort(systemRandom), new Set())
   const { port } = server.address() as AddressInfo
-  // Node sets SO_REUSEADDR, which would let a listener share the port.
+  // Uses Perl, because Node sets SO_REUSEADDR, which would let a listener share the port.
   const script = `IO::Socket::INET->new(LocalAddr => '127.0.0.1:${localPort}', PeerAddr => '127.0.0.1:${port}')->getline`
   spawn('perl', ['-MIO::Socket::INET', '-e', script], { stdio: 'ignore' })
   const [connection] = await once(server, 'connection')

@@ -6,8 +6,8 @@ import type { Random } from '../random.ts'
 import { familyOf, openFiles, processIds, readProc } from './process-identity.ts'
 
 /**
- * Names the process that listens on a TCP address of this machine, for error messages.
- * @returns for example `nginx (pid 812)`; undefined if nobody listens
+ * Describes the process that listens on a TCP address of this machine, for use in error messages.
+ * @returns a string such as `nginx (pid 812)`, or undefined if nothing listens on the address
  */
 export function portHolder(address: Address): string | undefined {
   const socket = listeningSockets('/proc/net').find(
@@ -22,14 +22,18 @@ export function portHolder(address: Address): string | undefined {
   )
 }
 
-/** @param pid the process that has the socket. Only root can see the sockets of another user's processes */
+/**
+ * Describes the process that owns a listening socket.
+ * @param pid the owning process, or undefined if it is unknown. Only root can see the sockets of other
+ *   users' processes
+ */
 export function holderText({ uid }: ListeningSocket, pid: number | undefined): string {
   return pid === undefined
     ? `a process owned by user ${uid}`
     : `${processName(pid) || 'a process'} (pid ${pid})`
 }
 
-/** Says why a program cannot listen on a TCP address, for example `nginx (pid 812) uses it`. */
+/** Explains why listening on a TCP address failed, for example `nginx (pid 812) uses it`. */
 export function listenProblem(failure: NodeJS.ErrnoException, address: Address): string {
   const { code = '', message } = failure
   if (code === 'EADDRINUSE') return `${portHolder(address) ?? 'another process'} uses it`
@@ -54,7 +58,7 @@ export function portHolders(
 
 /**
  * Returns the TCP ports on which a process and its descendants listen.
- * @returns undefined if the process has ended or belongs to another user
+ * @returns undefined if the process has exited or belongs to another user
  */
 export function listeningPorts(pid: number): number[] | undefined {
   const files = new Set(familyOf(pid).flatMap(openFiles))
@@ -64,12 +68,13 @@ export function listeningPorts(pid: number): number[] | undefined {
 }
 
 /**
- * Finds out who has accepted a connection within this host.
+ * Finds out which users could have accepted a TCP connection whose ends are both on this host.
  * @param far the server's end of the connection
- * @returns one of these:
+ * @param nearPort the client's port
+ * @returns one of the following:
  * - the uids of the users who listen on `far`
  * - `['unknown']` if the listener has closed in the meantime
- * - an empty list if the kernel has forwarded the connection, for example to a container
+ * - an empty list if the kernel forwarded the connection, for example to a container
  */
 export async function listenersBehind(
   far: Address,
@@ -77,7 +82,8 @@ export async function listenersBehind(
 ): Promise<readonly (number | 'unknown')[]> {
   const ip = canonicalIp(far.ip.replace(/%.*/, '')) ?? ''
   const onPort = listeningSockets('/proc/net').filter(({ port }) => port === far.port)
-  // The kernel takes the most exact listener. Each user can add a less exact one, such as [::] for IPv6 only.
+  // The kernel picks the listener with the most specific address, so search in that order. Any user can
+  // add a less specific listener on the same port, such as an IPv6-only one on [::].
   for (const fitting of isIPv4(ip) ? [ip, '0.0.0.0', '::'] : [ip, '::']) {
     const listeners = onPort.filter(socket => socket.ip === fitting)
     if (listeners.length > 0) return listeners.map(({ uid }) => uid)
@@ -94,11 +100,12 @@ const AUTO_PORTS = { first: 20_000, count: 10_000 }
 let lastAutoPort: number | undefined
 
 /**
- * Returns a port from 20000 to 29999 that no process of this host holds. The first port is random.
- * Each later call returns the next free port, so that tags can list the ports as a range.
+ * Returns a port from 20000 to 29999 that no process on this host is using. The first port is random,
+ * and each later call returns the next free port, so that tags can list the ports as a range.
  *
- * A port is reused only after the whole range was used, because it can look free too early. A new
- * service may not listen on it yet, or balancers may still send requests to it.
+ * A port is only reused after the whole range has been used, because a port can look free when it
+ * isn't: a new service may not be listening on it yet, or load balancers may still be sending requests
+ * to it.
  */
 export function freePort(random: Random): number {
   const taken = { has: isHeld }
@@ -106,19 +113,23 @@ export function freePort(random: Random): number {
   return lastAutoPort
 }
 
-/** Tries the port on all addresses. /proc does not list a socket that is bound, but does not listen yet. */
+/**
+ * Tests whether a port is in use by binding to it on all addresses. Reading /proc isn't enough, because
+ * it omits sockets that are bound but not listening yet.
+ */
 function isHeld(port: number): boolean {
   const server = createServer().on('error', () => undefined)
-  const { listening } = server.listen({ port, exclusive: true }) // without a host, Node binds at once
+  const { listening } = server.listen({ port, exclusive: true }) // without a host, Node binds synchronously
   server.close()
   return !listening
 }
 
-/** Returns the next port that is not taken. 20000 follows 29999. */
+/** Returns the first port after `last` that isn't taken, wrapping around from 29999 to 20000. */
 export function portAfter(last: number, taken: Pick<ReadonlySet<number>, 'has'>): number {
   const { first, count } = AUTO_PORTS
   let port = last
-  // If all are taken, the service does not start, and says who has its port.
+  // If every port is taken, return one anyway. The service then fails to start, and the error names the
+  // process that holds the port.
   for (let tries = 0; tries < count; tries++) {
     port = first + ((port + 1 - first) % count)
     if (!taken.has(port)) break
@@ -134,13 +145,20 @@ export interface ListeningSocket {
   readonly name: string
 }
 
-/** The state of a socket that takes packets from everybody. For UDP, that is one without `connect`. */
+/**
+ * The state code of a listening socket in `/proc/net`. A UDP socket counts as listening if it hasn't
+ * called `connect`.
+ */
 const LISTENING = { tcp: '0A', udp: '07' }
-/** The kernel needs quadratic time to list UDP sockets, and any user can open many. */
+/**
+ * The maximum number of UDP sockets to read. The kernel takes quadratic time to list them, and any user
+ * can open a large number.
+ */
 const UDP_ROWS_MAX = 4_096
 
 /**
- * Lists the listening sockets. If there are too many UDP sockets, it lists none: a part would make used ports look free.
+ * Lists the listening sockets. If there are too many UDP sockets, it returns an empty list, because a
+ * partial list would make used ports look free.
  * @param directory `/proc/net`, or `/proc/PID/net` for the network namespace of a process
  */
 export function listeningSockets(
@@ -163,9 +181,10 @@ export function listeningSockets(
 }
 
 /**
- * Reads the rows of listening sockets from a table such as `/proc/net/tcp`. For TCP, the kernel lists these
- * rows first, so reading stops at the first connection. Reading all connections of a busy host would block
- * the agent. Returns undefined beyond `UDP_ROWS_MAX`.
+ * Reads the rows of listening sockets from a table such as `/proc/net/tcp`. For TCP, the kernel lists
+ * listeners first, so reading stops at the first connection, because reading all the connections of a
+ * busy host would block the agent.
+ * @returns undefined if a UDP table has more than `UDP_ROWS_MAX` rows
  */
 function listeningRows(path: string, protocol: 'tcp' | 'udp'): string[][] | undefined {
   const file = openSync(path, 'r')
@@ -179,7 +198,7 @@ function listeningRows(path: string, protocol: 'tcp' | 'udp'): string[][] | unde
       rest = lines.pop() ?? ''
       for (const columns of lines.map(line => line.trim().split(/\s+/))) {
         if (columns[3] === LISTENING[protocol]) rows.push(columns)
-        else if (protocol === 'tcp' && columns[0] !== 'sl') return rows // `sl` begins the heading
+        else if (protocol === 'tcp' && columns[0] !== 'sl') return rows // the header row starts with `sl`
         if (protocol === 'udp' && ++rowCount > UDP_ROWS_MAX) return undefined
       }
     }
@@ -189,12 +208,15 @@ function listeningRows(path: string, protocol: 'tcp' | 'udp'): string[][] | unde
   }
 }
 
-/** True if listeners on these two addresses compete for a port. */
+/** Returns true if listeners on these two IP addresses can't share a port. */
 export function isConflicting(a: string, b: string): boolean {
   return isWildcard(a) || isWildcard(b) || a === canonicalIp(b)
 }
 
-/** Returns the name of a process. Node 24 gives it the name of its first thread, which tells nobody anything. */
+/**
+ * Returns the name of a process. Node 24 processes have the unhelpful name `MainThread`, which is
+ * reported as `node`.
+ */
 export function processName(pid: number): string {
   const name = readText(`/proc/${pid}/comm`).trim()
   return name === 'MainThread' ? 'node' : name

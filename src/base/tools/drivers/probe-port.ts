@@ -2,15 +2,23 @@ import { connect } from 'node:net'
 import type { Address } from '../address.ts'
 
 /**
- * - `answers`: the program has sent something, or has ended the connection.
- * - `open`: the kernel has accepted the connection. It does that also for a program that hangs.
+ * The result of probing a TCP port.
+ * - `answers`: the program sent data or closed the connection.
+ * - `open`: the kernel accepted the connection, which it does even if the program hangs.
+ * - `closed`: the connection couldn't be established.
  */
 export type PortState = 'answers' | 'open' | 'closed'
 
-/** HAProxy answers this with its settings (RFC 9113, section 3.4). A request, or an empty connection, would count as a visitor's. */
+/**
+ * The HTTP/2 connection preface, to which HAProxy responds with its settings (RFC 9113, section 3.4).
+ * The probe sends this because a request or an empty connection would be counted as client traffic.
+ */
 const HTTP2_PREFACE = 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0'
 
-/** Connects to a TCP port. Never rejects. @param isHttp if true, it also waits for a response */
+/**
+ * Probes a TCP port by connecting to it. Never rejects.
+ * @param isHttp if true, also sends the HTTP/2 preface and waits for a response
+ */
 export function probePort(
   { ip, port }: Address,
   isHttp: boolean,
@@ -24,7 +32,8 @@ export function probePort(
       socket.destroy()
       resolve(last)
     }
-    // After a stall of this process, timers run before the events of sockets.
+    // After this process stalls, Node runs timers before socket events. `setImmediate` lets pending
+    // socket events be handled before the timeout.
     const timer = setTimeout(() => setImmediate(() => end(state)), timeoutMs)
     socket.on('connect', () => {
       state = 'open'
@@ -32,7 +41,8 @@ export function probePort(
       else end(state)
     })
     socket.on('data', () => end('answers')).on('end', () => end('answers'))
-    // With `accept_proxy`, HAProxy resets the connection, perhaps before this process has seen it open.
+    // With `accept_proxy`, HAProxy resets the connection, possibly before the `connect` event fires. A
+    // reset therefore counts as a response.
     socket.on('error', ({ code }: NodeJS.ErrnoException) => {
       end(state === 'open' || code === 'ECONNRESET' ? 'answers' : 'closed')
     })

@@ -12,7 +12,7 @@ export type ProbeTarget =
       readonly path: string
       /** The `Host` header. Default: the address. */
       readonly host?: string
-      /** If true, the probe sends `X-Forwarded-Proto: https`, as if a visitor had used HTTPS. */
+      /** If true, the probe sends `X-Forwarded-Proto: https`, as if the client had used HTTPS. */
       readonly isHttps?: boolean
     }
 
@@ -26,14 +26,15 @@ export interface ProbeOptions {
 }
 
 /**
- * Why a probe failed. `late`: no response in time. `status`: the HTTP status is not 200 to 399.
+ * The reasons why a probe can fail. `late` means that no response arrived in time, and `status` means
+ * that the HTTP status was outside 200 to 399.
  */
 export const PROBE_FAILURES = ['refused', 'late', 'status', 'other'] as const
 
-/** The result of a probe. Without `failure` and `problem`, the probe succeeded. */
+/** The result of a probe. The probe succeeded if `failure` and `problem` are absent. */
 export interface ProbeResult {
   readonly failure?: (typeof PROBE_FAILURES)[number]
-  /** The failure as a text for people. */
+  /** A human-readable description of the failure. */
   readonly problem?: string
   /** The HTTP status. */
   readonly code?: number
@@ -52,7 +53,8 @@ export interface ProbeResult {
 export function probe(target: ProbeTarget, options: ProbeOptions): Promise<ProbeResult> {
   const { timeoutMs, clock, signal, bodyCharsMax = 0 } = options
   return new Promise(resolve => {
-    // No event can call this before `timer` and `closeSocket` have their values.
+    // `finish` can safely use `timer` and `closeSocket`, because no event fires before they are
+    // initialized below.
     const finish = (result: ProbeResult) => {
       timer.cancel()
       signal?.removeEventListener('abort', onAbort)
@@ -61,8 +63,8 @@ export function probe(target: ProbeTarget, options: ProbeOptions): Promise<Probe
     }
     const onAbort = () => finish({ failure: 'other', problem: 'aborted' })
     const onTimeout = () => finish({ failure: 'late', problem: `no response within ${timeoutMs} ms` })
-    // If this process was busy, the response may have arrived in time. It is read before
-    // `onTimeout`.
+    // If this process was busy, the response may have arrived in time but still be unread.
+    // `setImmediate` lets Node read it before `onTimeout` runs.
     const timer = clock.after(timeoutMs, () => setImmediate(onTimeout))
     const closeSocket =
       target.kind === 'tcp' ? probeTcp(target, finish) : probeHttp(target, bodyCharsMax, finish)

@@ -2,9 +2,9 @@ import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { hasCode } from '../errors.ts'
 
 /**
- * Identifies one process. The kernel reuses pids, but never with the same start time during
- * one boot. `exec` keeps the start time. So HAProxy's master keeps its identity when a reload
- * re-executes it.
+ * Identifies a process uniquely. The kernel reuses pids, but within one boot, a pid is never reused
+ * with the same start time. `exec` preserves the start time, so HAProxy's master process keeps its
+ * identity when it re-executes itself during a reload.
  */
 export interface ProcessIdentity {
   readonly pid: number
@@ -27,7 +27,10 @@ export interface ProcessStat {
   readonly startTime: string
 }
 
-/** Returns the identity of the process with this pid. Undefined if it has ended or is a zombie. */
+/**
+ * Returns the identity of the process with this pid, or undefined if the process has exited or is a
+ * zombie.
+ */
 export function identify(pid: number): ProcessIdentity | undefined {
   const stat = readProcess(pid)
   return stat === undefined || isDead(stat)
@@ -42,32 +45,32 @@ export function isAlive(identity: ProcessIdentity): boolean {
 }
 
 /**
- * Sends a signal to the identified process, but never to a process that has reused its pid.
- * @returns false if the process has ended
+ * Sends a signal to the identified process, but never to another process that has reused its pid.
+ * @returns false if the process has exited
  */
 export function signalProcess(identity: ProcessIdentity, signal: NodeJS.Signals): boolean {
   return isAlive(identity) && sendSignal(identity.pid, signal)
 }
 
 /**
- * Signals a process group, also if its leader has died. The kernel does not reuse the leader's
- * pid while the group has members.
+ * Sends a signal to a process group, even if its leader has exited. This is safe because the kernel
+ * doesn't reuse the leader's pid while the group has members.
  * @returns false if the group has no processes, not even zombies
  */
 export function signalGroup(leader: ProcessIdentity, signal: NodeJS.Signals): boolean {
   if (leader.bootId !== bootId() || !sendSignal(-leader.pid, 0)) return false
   const current = readProcess(leader.pid)
-  // If a new process has the pid, the group has ended.
+  // If another process has reused the leader's pid, the original group no longer exists.
   if (current !== undefined && current.startTime !== leader.startTime) return false
   return sendSignal(-leader.pid, signal)
 }
 
 /**
- * Returns the living processes of a process group. Finds them only if the group's leader is also a
+ * Returns the live processes of a process group. This only works if the group's leader is also a
  * session leader.
  */
 export function groupMembers(group: number): ProcessStat[] {
-  if (!sendSignal(-group, 0)) return [] // the search reads all of /proc
+  if (!sendSignal(-group, 0)) return [] // avoid reading all of /proc if the group is empty
   return processIds()
     .map(readProcess)
     .filter(stat => stat !== undefined)
@@ -93,14 +96,19 @@ export function processIds(): number[] {
     .map(Number)
 }
 
-/** Returns the open files and sockets of a process, as far as this user may read them. */
+/**
+ * Returns the open files and sockets of a process, as far as the current user is allowed to see them.
+ */
 export function openFiles(pid: number): string[] {
   const directory = `/proc/${pid}/fd`
   const names = readProc([], () => readdirSync(directory))
   return names.map(name => readProc('', () => readlinkSync(`${directory}/${name}`)))
 }
 
-/** Calls `read`. Returns `fallback` if the process has ended or belongs to another user. */
+/**
+ * Calls `read`, which accesses a process's files in /proc. Returns `fallback` if the process has exited
+ * or belongs to another user.
+ */
 export function readProc<T>(fallback: T, read: () => T): T {
   try {
     return read()
@@ -111,7 +119,8 @@ export function readProc<T>(fallback: T, read: () => T): T {
 }
 
 /**
- * Reads `/proc/<pid>/stat`, also of a zombie. Returns undefined if no process has this pid.
+ * Reads `/proc/<pid>/stat`, which also works for a zombie. Returns undefined if no process has this
+ * pid.
  */
 export function readProcess(pid: number): ProcessStat | undefined {
   const text = readProc('', () => readFileSync(`/proc/${pid}/stat`, 'utf8'))
@@ -133,7 +142,7 @@ export function readProcess(pid: number): ProcessStat | undefined {
 
 let knownBootId: string | undefined
 
-/** Returns a text that changes with each boot of this host. */
+/** Returns the kernel's boot ID, a string that changes each time this host boots. */
 export function bootId(): string {
   return (knownBootId ??= readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim())
 }
@@ -143,8 +152,8 @@ function isDead(stat: ProcessStat): boolean {
 }
 
 /**
- * Sends a signal. Signal 0 only tests whether this user may signal the process.
- * @returns false if the process has ended, or if that test fails
+ * Sends a signal. Signal 0 only tests whether the current user is allowed to signal the process.
+ * @returns false if the process has exited, or if the test with signal 0 fails
  */
 function sendSignal(pid: number, signal: NodeJS.Signals | 0): boolean {
   try {

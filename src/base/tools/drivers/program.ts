@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { systemProgram } from './account.ts'
 
 const COMMAND_MS_MAX = 10_000
-/** The most output that a command may print. That is about 600,000 lines of `ss`. */
+/** The maximum size of a command's output, which is enough for about 600,000 lines from `ss`. */
 const OUTPUT_BYTES_MAX = 64 * 2 ** 20
 
 /**

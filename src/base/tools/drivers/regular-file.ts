@@ -2,7 +2,10 @@ import { constants, type FileHandle, open } from 'node:fs/promises'
 
 const UNSIZED_BYTES_MAX = 2 ** 20
 
-/** Reads a text file. @throws if the file is not regular, is too large or cannot be read */
+/**
+ * Reads a text file.
+ * @throws if the file is not a regular file, is larger than `bytesMax`, or can't be read
+ */
 export async function readRegularFile(path: string, bytesMax: number): Promise<string> {
   // Without O_NONBLOCK, opening a pipe could block for ever.
   const file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK)
@@ -12,7 +15,7 @@ export async function readRegularFile(path: string, bytesMax: number): Promise<s
     if (stats.size > bytesMax)
       throw new Error(`${path} is ${stats.size} bytes long, but the limit is ${bytesMax} bytes`)
     if (stats.size > 0) return (await readStart(file, stats.size)).toString()
-    // A file in /proc has the size 0, and may have no end.
+    // Files in /proc report a size of 0 and can be endless, so limit how much is read.
     const bytes = await readStart(file, Math.min(bytesMax, UNSIZED_BYTES_MAX) + 1)
     if (bytes.length > Math.min(bytesMax, UNSIZED_BYTES_MAX)) throw new Error(`${path} is too long`)
     return bytes.toString()

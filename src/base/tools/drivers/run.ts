@@ -1,4 +1,4 @@
-/** Runs the programs of a deploy and of a backup, which can take hours. */
+/** Runs external programs for deploys and backups. These programs can run for hours. */
 import { spawn, type SpawnOptions } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
@@ -7,15 +7,21 @@ import { hasCode, MusterError } from '../errors.ts'
 
 const LAST_LINES_MAX = 20
 const LINE_BYTES_MAX = 2 ** 16
-/** A host or an application can write without end. */
+/**
+ * The limit on captured output, which is needed because a remote host or an application could write
+ * endlessly.
+ */
 const OUTPUT_BYTES_MAX = 256 * 2 ** 20
 
-/** A program has ended with an error. */
+/** A program exited with an error. */
 export class ProgramError extends MusterError {
   readonly code = 'PROGRAM_FAILED'
   readonly status: number | null
 
-  /** @param lastLines the end of its output. The message has them */
+  /**
+   * Creates an error whose message is `what`, followed by `lastLines`, the last lines of the program's
+   * output.
+   */
   constructor(what: string, status: number | null, lastLines: readonly string[]) {
     super([what, ...lastLines.map(line => `  ${line}`)].join('\n'))
     this.status = status
@@ -23,27 +29,33 @@ export class ProgramError extends MusterError {
 }
 
 export interface RunOptions extends Pick<SpawnOptions, 'cwd' | 'env'> {
-  /** Its standard input. A text is written, and the input stays open if `keepsInput` is true. */
+  /**
+   * The program's standard input. After a string is written, the input is closed, unless `keepsInput`
+   * is true.
+   */
   readonly input?: string | Readable
   readonly keepsInput?: boolean
-  /** Gets each line of both outputs. */
+  /** Called with each line of stdout and stderr. */
   readonly onLine?: ((line: string) => unknown) | undefined
-  /** Ends the program, with all that it has started. */
+  /** Aborting this signal kills the program's whole process group. */
   readonly signal?: AbortSignal | undefined
-  /** Default: SIGTERM. */
+  /** The signal with which the program is killed on abort. Default: SIGTERM. */
   readonly killSignal?: NodeJS.Signals
-  /** Gets its standard output, but is not ended. */
+  /** A stream that receives the program's standard output. It stays open after the program exits. */
   readonly output?: Writable
-  /** Runs when the program has ended. A process that it has left can keep the output open until this ends it. */
+  /**
+   * Called when the program exits. Use it to kill leftover child processes, which could otherwise keep
+   * the output open.
+   */
   readonly onExit?: () => unknown
-  /** The beginning of the error's message. Default: `PROGRAM has failed`. */
+  /** The beginning of the error message if the program fails. Default: `PROGRAM failed:`. */
   readonly failure?: string
 }
 
 /**
- * Runs a program in a session of its own, so that Ctrl-C reaches only this process.
- * @returns its standard output, unless `onLine` is given
- * @throws ProgramError, or the reason of `signal`
+ * Runs a program in a new session, so that Ctrl-C only reaches this process and not the program.
+ * @returns the program's standard output, or an empty string if `onLine` or `output` is given
+ * @throws ProgramError, or the abort reason of `signal`
  */
 export async function run(
   [program = '', ...args]: readonly string[],
@@ -54,10 +66,10 @@ export async function run(
   const child = spawn(program, args, { cwd, env, detached: true })
   const kill = () => {
     if (child.pid !== undefined) killGroup(child.pid, killSignal)
-    if (output !== undefined) child.stdout.destroy() // nobody may read the rest
+    if (output !== undefined) child.stdout.destroy() // there may be no reader left for the remaining output
   }
   signal?.addEventListener('abort', kill)
-  child.stdin.on('error', () => undefined) // the status tells why the program has not read it
+  child.stdin.on('error', () => undefined) // if the program didn't read its input, its exit status says why
   if (typeof input !== 'string') input.pipe(child.stdin)
   else if (options.keepsInput === true) child.stdin.write(input)
   else child.stdin.end(input)
@@ -94,7 +106,10 @@ export async function run(
   }
 }
 
-/** Runs a program as a question. @returns false if it fails, or is not installed */
+/**
+ * Runs a program, and returns true if it exits with status 0. Returns false if it fails or is not
+ * installed.
+ */
 export function succeeds(command: readonly string[]): Promise<boolean> {
   return run(command).then(
     () => true,
@@ -105,7 +120,10 @@ export function succeeds(command: readonly string[]): Promise<boolean> {
   )
 }
 
-/** Drops the middle of an endless line, which `readline` would keep until it throws. */
+/**
+ * Returns a stream that drops the middle of an overlong line, which `readline` would otherwise buffer
+ * until it throws.
+ */
 function lineLimiter(): Transform {
   let bytes = 0
   return new Transform({
@@ -120,6 +138,6 @@ function killGroup(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(-pid, signal)
   } catch {
-    // it has just ended
+    // The group has already exited.
   }
 }

@@ -5,13 +5,13 @@ import { OOM_SCORES, withOomScore } from './oom-score.ts'
 
 export interface ScriptCall {
   readonly script: string
-  /** Environment variables besides those of the agent. */
+  /** Environment variables to add to the agent's environment. */
   readonly env: Readonly<Record<string, string>>
   readonly input: Uint8Array
 }
 
 export interface ScriptResult {
-  /** Undefined if a signal has killed the script. */
+  /** The script's exit status, or undefined if a signal killed the script. */
   readonly exitStatus: number | undefined
   readonly signal: string | undefined
   /** The last `OUTPUT_BYTES_MAX` bytes of stdout and stderr together. */
@@ -19,7 +19,10 @@ export interface ScriptResult {
 }
 
 export interface RunningScript {
-  /** Rejects if the script cannot be started or killed. */
+  /**
+   * Resolves with the result once the script has finished. Rejects if the script can't be started or
+   * killed.
+   */
   readonly ended: Promise<ScriptResult>
   /**
    * Signals the script and the processes that it has started, unless the script has exited.
@@ -45,7 +48,8 @@ export function runScript(call: ScriptCall): RunningScript {
       detached: true,
     })
   } catch (failure) {
-    // An event's name can contain a NUL character, but an environment variable cannot.
+    // `spawn` throws if an environment variable contains a NUL character, which can come from an
+    // event's name.
     reject(new Error(messageOf(failure), { cause: failure }))
     return { ended, kill() {} }
   }
@@ -80,8 +84,8 @@ function killScript(
   try {
     if (child.pid !== undefined) process.kill(-child.pid, signal) // the whole process group
   } catch (failure) {
-    // Ignore ESRCH: the group has just ended.
-    // EPERM is an error: the script runs as another user.
+    // Ignore ESRCH, which means that the group just exited. Report other errors, such as EPERM when the
+    // script runs as another user.
     if (!hasCode(failure, 'ESRCH')) onError(failure as Error)
   }
 }

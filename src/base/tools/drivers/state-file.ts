@@ -7,8 +7,8 @@ import { readRegularFile } from './regular-file.ts'
 const FILE_BYTES_MAX = 16 * 2 ** 20
 
 /**
- * Keeps one value as JSON for the agent's next start. The file has the mode 0600, and survives a power
- * loss.
+ * Stores one value as a JSON file, so that it survives a restart of the agent or a power loss. The file
+ * has mode 0600.
  */
 export class StateFile<T> {
   readonly #path: string
@@ -21,7 +21,10 @@ export class StateFile<T> {
   #waiting: { value: T; readonly done: Promise<void> } | undefined
   #isStale = false
 
-  /** @param schema checks the file's content, and throws if it is wrong. A schema of zod fits */
+  /**
+   * Creates a handle for the file, without reading it.
+   * @param schema validates the file's content, and throws if it is invalid. A zod schema works here
+   */
   constructor(path: string, schema: { parse(json: unknown): T }) {
     this.#path = path
     this.#schema = schema
@@ -41,8 +44,8 @@ export class StateFile<T> {
   }
 
   /**
-   * Resolves when this value or a newer one is on the disk.
-   * @throws the system's error. Then the file is unchanged
+   * Saves a value. Resolves once this value or a newer one is on disk.
+   * @throws the system error, in which case the file is unchanged
    */
   write(value: T): Promise<void> {
     this.#waiting ??= { value, done: this.#writes.run(() => this.#writeWaiting()) }
@@ -51,8 +54,8 @@ export class StateFile<T> {
   }
 
   /**
-   * Deletes the file if the last write has failed. Use it where an old value is worse than none. Never
-   * rejects.
+   * Deletes the file if the last write failed. Use this where an outdated value is worse than no value.
+   * Never rejects.
    */
   deleteIfStale(): Promise<void> {
     return this.#writes.run(async () => {
@@ -60,12 +63,15 @@ export class StateFile<T> {
     })
   }
 
-  /** Deletes the file, if there is one. @throws the system's error */
+  /**
+   * Deletes the file if it exists.
+   * @throws the system error
+   */
   delete(): Promise<void> {
     return this.#writes.run(() => rm(this.#path, { force: true }))
   }
 
-  /** Resolves when all writes so far have ended. Never rejects. */
+  /** Resolves once all the writes queued so far have finished. Never rejects. */
   whenWritten(): Promise<void> {
     return this.#writes.run(() => Promise.resolve())
   }

@@ -5,8 +5,8 @@ import { promisify } from 'node:util'
 const TIMEOUT_MS = 1_000
 
 /**
- * True if systemd is restarting this process, as after `systemctl restart`. False if the host has no
- * systemd, or if systemd does not answer.
+ * Returns true if systemd is restarting this process, for example after `systemctl restart`. Returns
+ * false if the host has no systemd, or if systemd doesn't respond.
  */
 export async function isRestartOfUnit(): Promise<boolean> {
   const unit = ownUnit()
@@ -14,7 +14,10 @@ export async function isRestartOfUnit(): Promise<boolean> {
   return hasRestartJob(await systemctl('list-jobs', '--no-legend', '--plain'), unit)
 }
 
-/** Stops the unit of this process, so that `Restart=always` does not start it again after a leave. */
+/**
+ * Stops this process's systemd unit, so that `Restart=always` doesn't restart the agent after it leaves
+ * the cluster.
+ */
 export async function stopOwnUnit(): Promise<void> {
   const unit = ownUnit()
   if (unit !== undefined) await systemctl('stop', '--no-block', unit)
@@ -27,8 +30,9 @@ export async function unitState(name: string): Promise<string | undefined> {
 }
 
 /**
- * Starts the agent now and at each boot, with the unit of the package. Does not wait until it is up.
- * @returns false if this host has no systemd, or no such unit
+ * Enables and starts the package's `muster` unit, so that the agent runs now and after each boot.
+ * Doesn't wait for the agent to come up.
+ * @returns false if this host has no systemd, or the unit isn't installed
  */
 export async function startUnit(): Promise<boolean> {
   if ((await unitState('muster')) === undefined) return false
@@ -54,7 +58,11 @@ export function unitIn(cgroups: string): string | undefined {
   return /\/([^/\n]+\.service)$/m.exec(cgroups)?.[1]
 }
 
-/** @param jobs lines such as `812 muster.service restart running` */
+/**
+ * Returns true if systemd has a restart job for `unit`.
+ * @param jobs the output of `systemctl list-jobs`, with lines such as
+ *   `812 muster.service restart running`
+ */
 export function hasRestartJob(jobs: string, unit: string): boolean {
   const rows = jobs.split('\n').map(line => line.trim().split(/\s+/))
   return rows.some(([, name, type]) => name === unit && type === 'restart')
