@@ -50,7 +50,7 @@ function query(responses: string[], respond?: QueryEvent['respond']): QueryEvent
   return { ...fields, deadlineMs: Infinity, respond: respond ?? keep }
 }
 
-/** A log that collects each message with its script. */
+/** Returns a log that collects each warning and error, together with the script that it is about. */
 function collectingLog() {
   const lines: string[] = []
   const keep = (fields: Readonly<Record<string, unknown>>, sentence: string) =>
@@ -70,7 +70,10 @@ function handlersFor(specs: string[], more: Partial<EventHandlersOptions> = {}):
   return new EventHandlers({ ...options, specs: specs.map(parseHandler), ...more })
 }
 
-/** Scripts that run until the test ends them. */
+/**
+ * Returns a fake `spawn` whose scripts keep running until the test calls their `end` or they are
+ * killed.
+ */
 function manualScripts() {
   const running: { call: ScriptCall; end(result?: Partial<ScriptResult>): void }[] = []
   const killed: string[] = []
@@ -240,7 +243,8 @@ test('stop ends a running script with all its processes, and later events are ig
   handlers.handle(user('b'))
   const words = await vi.waitUntil(() => linesOf(out)[0]?.split(' '), 60_000)
   const started = words.slice(1).map(pid => identify(Number(pid)))
-  expect(started).toMatchObject(words.slice(1).map(pid => ({ pid: Number(pid) }))) // both ran
+  // Both processes are running.
+  expect(started).toMatchObject(words.slice(1).map(pid => ({ pid: Number(pid) })))
   await handlers.stop()
   await vi.waitUntil(
     () => started.every(identity => identity === undefined || !isAlive(identity)),
@@ -251,7 +255,7 @@ test('stop ends a running script with all its processes, and later events are ig
   expect(linesOf(out)).toEqual([words.join(' ')])
 })
 
-/** The complete lines of a file. Empty if the file does not exist yet. */
+/** Returns the complete lines of a file, or an empty list if the file doesn't exist yet. */
 function linesOf(path: string): string[] {
   return existsSync(path) ? readFileSync(path, 'utf8').split('\n').slice(0, -1) : []
 }

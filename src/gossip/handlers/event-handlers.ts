@@ -25,21 +25,24 @@ export interface EventHandlersOptions {
   readonly selfName: string
   /** Returns this node's current tags. */
   readonly tags: () => Readonly<Record<string, string>>
-  /** Starts a script. Does not throw: if the start fails, `ended` rejects. */
+  /**
+   * Starts a script. It never throws: if the script can't be started, the result's `ended` promise
+   * rejects.
+   */
   readonly spawn: (call: ScriptCall) => RunningScript
   readonly log: Log
   readonly clock: Clock
 }
 
 /**
- * Runs the scripts of event handlers as Serf does. Unlike in Serf, a slow script does not
- * delay the others, because each script has its own queue. Handlers with the same script share
- * a queue: two runs at the same time could overwrite each other's files.
+ * Runs event handler scripts, as Serf does. Unlike in Serf, each script has its own queue, so a slow
+ * script doesn't delay the others. Handlers that use the same script share a queue, because concurrent
+ * runs of a script could overwrite each other's files.
  */
 export class EventHandlers {
   readonly #options: EventHandlersOptions
   #queues: readonly ScriptQueue[]
-  /** Queues that get no new events, but may still have old ones. */
+  /** Queues that no longer receive new events, but may still be processing earlier events. */
   readonly #closedQueues = new Set<ScriptQueue>()
 
   constructor(options: EventHandlersOptions) {
@@ -69,19 +72,19 @@ export class EventHandlers {
     }
   }
 
-  /** Resolves when no events are queued and no scripts run. */
+  /** Resolves once all queues are empty and no script is running. */
   async idle(): Promise<void> {
     await Promise.all(this.#allQueues().map(queue => queue.idle()))
   }
 
   /**
-   * Ignores new events, and resolves when no script runs any more. After `graceMs`, queued
-   * events are dropped and running scripts get SIGTERM. One second later, they get SIGKILL.
+   * Stops accepting events, and resolves once no script is running. After `graceMs`, queued events are
+   * dropped and running scripts get SIGTERM, followed by SIGKILL one second later.
    */
   async stop(graceMs = 0): Promise<void> {
     const queues = this.#allQueues()
     this.#queues = []
-    for (const queue of queues) this.#closedQueues.add(queue) // `idle` still waits for them
+    for (const queue of queues) this.#closedQueues.add(queue) // so that `idle()` still waits for these queues
     const { clock } = this.#options
     const timers = [
       clock.after(graceMs, () => queues.forEach(queue => queue.kill('SIGTERM'))),
@@ -97,13 +100,18 @@ export class EventHandlers {
   }
 }
 
-/** Maximum queue length (Serf: 64). One event per second fills the queue in about an hour. */
+/**
+ * The maximum number of events in a script's queue (Serf allows 64). At one event per second, the queue
+ * takes about an hour to fill up.
+ */
 const QUEUED_EVENTS_MAX = 4096
-/** A script that runs longer than this is logged, as in Serf. */
+/** A warning is logged if a script runs for longer than this, as in Serf. */
 const SLOW_MS = 1000
 const SIGKILL_DELAY_MS = 1000
 
-/** The queue of one script, with the filters of its handlers. */
+/**
+ * The queue of events for one script, together with the filters of all handlers that use the script.
+ */
 class ScriptQueue {
   readonly script: string
   filters: HandlerSpec['filters'] = []
@@ -124,7 +132,7 @@ class ScriptQueue {
   }
 
   async idle(): Promise<void> {
-    while (this.#emptying !== undefined) await this.#emptying // new events can arrive meanwhile
+    while (this.#emptying !== undefined) await this.#emptying // new events can arrive while we wait
   }
 
   kill(signal: 'SIGTERM' | 'SIGKILL'): void {
@@ -207,16 +215,16 @@ function queuesFor(
   })
 }
 
-/** How long scripts may still run when the agent stops. */
+/** How long scripts may keep running after the agent begins to stop. */
 const STOP_GRACE_MS = 2_000
 
-/** Maximum number of events to keep until the handlers start, which takes a second or two. */
+/** The maximum number of events to buffer until the handlers start, which takes a second or two. */
 const EARLY_EVENTS_MAX = 4096
 
 /**
- * Keeps events until the handlers start. The handlers start late, because scripts may call the agent.
- * This node's own join is the first event, as in Serf.
- * @returns a function that ends the collection and returns the events
+ * Buffers Serf events until the handlers start. The handlers start late because their scripts may call
+ * the agent. As in Serf, the first event is this node's own join.
+ * @returns a function that stops buffering and returns the buffered events
  */
 export function collectEarlyEvents(serf: Serf): () => SerfEvent[] {
   const events: SerfEvent[] = [{ kind: 'member-join', members: [serf.local()] }]
@@ -230,11 +238,11 @@ export function collectEarlyEvents(serf: Serf): () => SerfEvent[] {
 }
 
 /**
- * Starts the configured event handlers. As in Serf, events are coalesced, and no handler runs
- * when this node itself leaves. Unlike a real Serf agent, Muster also reports a member that
- * fails and returns within a second.
- * @param deps `isHidden` returns true for Muster's internal events, which start no script
- * @param early events from `collectEarlyEvents`
+ * Starts the configured event handlers. As in Serf, events are coalesced, and no handler runs when this
+ * node itself leaves. Unlike Serf, Muster also reports a member that fails and recovers within a
+ * second.
+ * @param deps `isHidden` returns true for Muster's internal events, which don't trigger any script
+ * @param early the events that `collectEarlyEvents` buffered
  */
 export function startHandlers(
   config: { readonly event_handlers: readonly string[]; readonly node: { readonly name: string } },

@@ -9,15 +9,16 @@ export interface HandlerSpec {
   readonly script: string
 }
 
-/** A filter names an unknown kind of event. */
+/** Thrown if a handler's filter names an unknown kind of event. */
 class HandlerSpecError extends MusterError {
   readonly code = 'AGENT_HANDLER'
 }
 
 /**
- * Parses `[FILTER[,FILTER…]=]SCRIPT`. As in Serf 0.10, the text before the first `=` is always
- * read as filters. So a script that contains `=` needs a filter: `*=handler.sh --x=1`.
- * @throws HandlerSpecError
+ * Parses a handler of the form `[FILTER[,FILTER…]=]SCRIPT`. As in Serf 0.10, the text before the first
+ * `=` is always read as filters, so a script that contains `=` needs an explicit filter:
+ * `*=handler.sh --x=1`.
+ * @throws HandlerSpecError if a filter names an unknown kind of event
  */
 export function parseHandler(spec: string): HandlerSpec {
   const filtersEnd = spec.indexOf('=')

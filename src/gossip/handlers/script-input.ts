@@ -27,7 +27,10 @@ export function scriptEnvironment(
   return environment
 }
 
-/** Returns a handler's standard input, as in Serf: a line for each member, or the payload. */
+/**
+ * Returns the standard input for a handler script, as in Serf: one line per member for a member event,
+ * or the payload of a user event or query.
+ */
 export function scriptInput(event: HandledEvent): Uint8Array {
   if (event.kind === 'user' || event.kind === 'query') return withNewline(event.payload)
   return Buffer.from(event.members.map(memberLine).join(''))
@@ -51,10 +54,12 @@ function withNewline(payload: Uint8Array): Uint8Array {
 }
 
 /**
- * Converts a tag's name to upper case. Characters except A to Z, 0 to 9 and `_` become `_`.
+ * Converts a tag's name for use in an environment variable's name. Letters become upper case, and every
+ * character other than A to Z, 0 to 9 and `_` becomes `_`.
  */
 function variableName(key: string): string {
-  // One by one, so that `ß` becomes one `_`, as in Serf. Its upper case in JavaScript is `SS`.
+  // Convert each character separately, so that `ß` becomes a single `_`, as in Serf. JavaScript would
+  // otherwise turn it into `SS`.
   const characters = Array.from(key, character => character.toUpperCase())
   return characters.map(upper => (/^[A-Z0-9_]$/.test(upper) ? upper : '_')).join('')
 }

@@ -8,8 +8,8 @@ import type { Serf, MemberEventKind, SerfEvent, SerfMember } from '../serf/index
 import { startHandlers } from './event-handlers.ts'
 
 /**
- * Starts a handler that writes its events to a file. @returns a function that sends events and
- * reads the file
+ * Starts a handler that writes its events to a file.
+ * @returns a function that sends member events to the handler, and then returns the file's lines
  */
 function startWriting(scope: Scope) {
   const directory = mkdtempSync(join(tmpdir(), 'muster-handlers-'))

@@ -20,20 +20,23 @@ export interface ClusterView {
   readonly others: readonly JoinMember[]
 }
 
-/** The last response from an entry of the join list. A host name can have several addresses. */
+/** The latest response from an address in the join list. */
 export interface PeerResponse {
-  /** The addresses that answered. */
+  /**
+   * The IP addresses that responded. There can be several, because a host name can resolve to more than
+   * one.
+   */
   readonly addresses: readonly Address[]
   /** The names of the other members that were alive when the response arrived. */
   readonly aliveMembers: readonly string[]
 }
 
 /**
- * Checks whether a peer of the join list is in the cluster. Does not use the network. It looks for the
- * peer's IP address among the members. That fails for a host name, and for an address that no member
- * announces (NAT, load balancer). Then it uses `response` to find the member.
- * @param address `[name/]host[:port]`
- * @param response the peer's last response to a join
+ * Returns true if a peer from the join list is in the cluster, without using the network. The peer is
+ * looked up among the members by its IP address. If the peer is listed by host name, or by an address
+ * that no member announces (as with NAT or a load balancer), `response` identifies the member instead.
+ * @param address the peer's entry in the join list, as `[name/]host[:port]`
+ * @param response the peer's latest response to a join request, or undefined if it hasn't responded yet
  */
 export function isPeerJoined(
   address: string,
@@ -44,18 +47,21 @@ export function isPeerJoined(
   const members =
     ipAddress === undefined ? [] : membersAt([ipAddress], [cluster.self, ...cluster.others])
   if (members.includes(cluster.self)) return true // the join list may contain this node itself
-  // Even a known member must answer once: `keepJoined` calls `onJoined` only after a response.
+  // Even a peer that is already a known member must respond once, because `keepJoined` only calls
+  // `onJoined` after a response.
   if (response === undefined) return false
   const peers = members.length > 0 ? members : membersAt(response.addresses, cluster.others)
   if (peers.length > 0) return areAddressesAlive(peers)
-  // It is unknown which member answered. So all that were alive then must still be alive.
+  // We can't tell which member responded, so require that every member that was alive at the time of
+  // the response is still alive.
   const aliveNow = new Set(cluster.others.filter(member => member.isAlive).map(member => member.name))
   return aliveNow.size > 0 && response.aliveMembers.every(name => aliveNow.has(name))
 }
 
 /**
  * Builds the `ClusterView` from a list of members.
- * @param self this node. Its address is used as long as `members` does not contain this node
+ * @param self this node's name and address. The address is only used if `members` doesn't contain this
+ *   node yet.
  */
 export function clusterView(
   members: readonly SerfMember[],
@@ -73,8 +79,9 @@ function toJoinMember({ name, ip, port, status }: SerfMember): JoinMember {
 }
 
 /**
- * True if every address in `members` has at least one alive member. A renamed node appears twice with
- * the same address: alive under its new name, and failed under its old name.
+ * Returns true if every address in `members` has at least one member that is alive. An address can have
+ * two members, because a renamed node is listed as alive under its new name and as failed under its old
+ * name.
  */
 function areAddressesAlive(members: readonly JoinMember[]): boolean {
   const alive = new Set(members.filter(member => member.isAlive).map(normalAddress))
@@ -86,7 +93,10 @@ function membersAt(addresses: readonly Address[], members: readonly JoinMember[]
   return members.filter(member => normalAddresses.has(normalAddress(member)))
 }
 
-/** Parses `[name/]host[:port]`. @returns undefined if the host is not an IP address */
+/**
+ * Parses `[name/]host[:port]`.
+ * @returns undefined if the host is not an IP address
+ */
 function parseIpAddress(address: string, defaultPort: number): Address | undefined {
   const parsed = parseHostPort(address.slice(address.indexOf('/') + 1), defaultPort)
   return parsed === undefined || isIP(parsed.host) === 0
@@ -98,7 +108,9 @@ function normalAddress({ ip, port }: Address): string {
   return formatAddress({ ip: normalIp(ip), port })
 }
 
-/** Returns the same text for all spellings of an IPv6 address. IPv4 addresses have only one. */
+/**
+ * Returns the same string for every spelling of an IPv6 address. IPv4 addresses are returned unchanged.
+ */
 function normalIp(ip: string): string {
   const bytes = isIP(ip) === 6 ? ipToBytes(ip) : undefined
   return (bytes && ipFromBytes(bytes)) ?? ip

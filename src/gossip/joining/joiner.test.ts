@@ -4,8 +4,8 @@ import type { JoinMember } from './join-list.ts'
 import { type Joinable, keepJoined } from './joiner.ts'
 
 /**
- * A clock whose timers fire at once, so that a thousand pauses take no time. It records the
- * length of the pauses.
+ * Returns a clock whose timers fire immediately, so that a thousand pauses take no real time. The
+ * length of each pause is added to `pauses`.
  */
 function instantClock(pauses: number[]): Clock {
   let nowMs = 0
@@ -49,7 +49,7 @@ function cluster(responsesAt: (attempt: number, address: string) => boolean) {
 
 const refused = (address: string) => ({ address, error: 'refused' })
 
-/** A member whose IP address follows from its name. */
+/** Returns a member whose IP address is derived from its name. */
 function member(name: string, isAlive: boolean): JoinMember {
   return { name, ip: `10.0.0.${name.charCodeAt(0)}`, port: 7946, isAlive }
 }
@@ -161,7 +161,7 @@ test('onJoined is called after the first response, without waiting for another a
   const ended = new AbortController()
   const deps = { clock: instantClock([]), random: seededRandom(1), log: silentLog }
   const config = { addresses: ['silent', 'a'], retryIntervalMs: 5_000 }
-  // Never resolves if `onJoined` is not called.
+  // This call never returns unless `onJoined` is called.
   await keepJoined(config, deps, target, () => ended.abort(), ended.signal)
   expect(answering.attempts).toEqual(['a'])
 })
@@ -177,7 +177,7 @@ test('a peer that has gone is tried every second although others are alive, and 
     return target.attempts.length > 41
   })
   expect(target.attempts.filter(tried => tried === 'a')).toHaveLength(1)
-  expect(tookMs).toBeLessThan(90_000) // this clock counts the pauses of both addresses
+  expect(tookMs).toBeLessThan(90_000) // The clock adds up the pauses of both addresses.
   expect(warnings).toEqual([])
   expect(infos).toEqual([
     'a: joined the cluster',
@@ -192,7 +192,8 @@ test('a missing peer is tried every second for ten minutes, then at the retry in
     target.alive.set('b', false)
     return target.attempts.length > 800
   })
-  expect(tookMs).toBeGreaterThan(3_000_000) // at most 600 of the tries in the first ten minutes
+  // At most 600 of the attempts can fall within the first ten minutes.
+  expect(tookMs).toBeGreaterThan(3_000_000)
 })
 
 test('a peer that does not answer is logged once although another has answered, and once more when it answers', async () => {

@@ -1,12 +1,12 @@
 import { type Address, type Deps, messageOf, sleep } from '../../base/tools/index.ts'
 import { isPeerJoined, type PeerResponse, type ClusterView } from './join-list.ts'
 
-/** The functions of gossip that joining uses. */
+/** The gossip operations that `keepJoined` needs. */
 export interface Joinable {
   /**
-   * Tries to join each address once. The result has:
-   * - `contacted`: the number of addresses that answered.
-   * - `answered`: these addresses.
+   * Tries to join each address once. The result contains:
+   * - `contacted`: the number of addresses that responded.
+   * - `answered`: the addresses that responded.
    * - `errors`: why the other addresses failed.
    */
   join(addresses: readonly string[]): Promise<{
@@ -14,7 +14,10 @@ export interface Joinable {
     answered: readonly Address[]
     errors: readonly JoinError[]
   }>
-  /** False as soon as this node begins to leave the cluster. Then no address is tried. */
+  /**
+   * Returns false once this node has begun to leave the cluster. No more joins are attempted after
+   * that.
+   */
   canJoin(): boolean
   view(): ClusterView
 }
@@ -27,33 +30,37 @@ interface JoinError {
 interface JoinerConfig {
   /** The join list: `host`, `host:port` or `name/host:port`. */
   readonly addresses: readonly string[]
-  /** The longest pause between two tries. */
+  /** The maximum delay between two attempts to join an address. */
   readonly retryIntervalMs: number
 }
 
-/** The pause after the first failed try. The pause doubles after each further failure. */
+/** The delay after the first failed attempt. The delay doubles after each further failure. */
 const RETRY_MS_MIN = 100
 /**
- * The longest pause during `FAST_RETRY_PERIOD_MS`. Later pauses grow up to `retryIntervalMs`.
+ * The maximum retry delay during `FAST_RETRY_PERIOD_MS`. After that period, the delay grows up to
+ * `retryIntervalMs`.
  */
 const FAST_RETRY_MS_MAX = 1_000
 /**
- * For this long, a missing peer is retried quickly, because a restart takes only minutes. Later, the
- * peer is tried less often.
+ * How long a missing peer is retried at short intervals. A peer that is only restarting is back within
+ * minutes, so after this period the retries become less frequent.
  */
 const FAST_RETRY_PERIOD_MS = 10 * 60_000
-/** How often the join list is compared with the cluster. */
+/** How often to check whether each peer in the join list is still in the cluster. */
 const CHECK_MS = 1_000
-/** A missing peer is logged only after this time, because it may just be starting. */
+/**
+ * How long a peer must be missing before that is logged. The delay allows for a peer that is still
+ * starting.
+ */
 const LOG_AFTER_MS = 3_000
 
-/** An address of the join list, and the results of joining it. */
+/** An address in the join list, and the state of the attempts to join it. */
 interface Peer {
   readonly address: string
   lastResponse?: PeerResponse
-  /** Since when the peer has been missing. Undefined while the peer is in the cluster. */
+  /** The time at which the peer went missing. Undefined while the peer is in the cluster. */
   missingSinceMs?: number
-  /** The errors of the last try. Undefined after a response. */
+  /** The errors of the latest attempt. Undefined once the peer has responded. */
   errors?: readonly string[]
   isLoggedAsMissing: boolean
   retryMs: number
@@ -61,14 +68,14 @@ interface Peer {
 }
 
 /**
- * Joins the addresses of the list, and joins an address again whenever its member is missing.
- * So nodes can start in any order, and the agent also starts while a peer is down. A missing
- * member is tried even if others are alive, because after a restart that member may not find
- * the cluster itself. Each problem is logged once, and once more when it is solved.
- * @param onJoined called when an address has answered and another member is alive. A response
- * alone is not enough: it may be from this node itself, because often all nodes have the same
- * list
- * @returns when `signal` is aborted. Never throws
+ * Joins every address in the join list, and joins an address again whenever its member is missing from
+ * the cluster. This lets nodes start in any order, and lets the agent start while a peer is down. A
+ * missing member is contacted even if other members are alive, because after a restart it may be unable
+ * to find the cluster by itself. Each problem is logged once when it occurs, and once when it is
+ * resolved.
+ * @param onJoined called once an address has responded and another member is alive. A response alone
+ *   isn't enough: all nodes often share the same list, so the response may come from this node itself.
+ * @returns a promise that resolves when `signal` is aborted, and never rejects
  */
 export async function keepJoined(
   config: JoinerConfig,
@@ -111,7 +118,7 @@ class Joiner {
   }
 
   /**
-   * Compares a peer with the cluster as it is now.
+   * Updates the peer's state from the current view of the cluster.
    * @returns true if the peer is in the cluster
    */
   #updatePeer(peer: Peer): boolean {
@@ -129,15 +136,15 @@ class Joiner {
     const { clock } = this.#deps
     const { address } = peer
     const joining = this.#serf.join([address]).catch((error: unknown) => {
-      // For example, this node is leaving.
+      // `join` rejects if this node is leaving, for example.
       return { contacted: 0, answered: [], errors: [{ address, error }] }
     })
     const result = await unlessAborted(joining, signal)
     if (result === undefined) return
     const nowMs = clock.nowMs()
     const hasAnswered = result.contacted > 0
-    // After a response, fast retries are not needed. Either the peer is still joining, or the
-    // address is this node's own.
+    // If the address responded, there is no need to retry quickly: either the peer is still joining, or
+    // the address belongs to this node.
     const isUrgent = !hasAnswered && nowMs < (peer.missingSinceMs ?? nowMs) + FAST_RETRY_PERIOD_MS
     const retryMsMax = isUrgent ? Math.min(FAST_RETRY_MS_MAX, this.#retryMsMax) : this.#retryMsMax
     peer.nextTryMs = nowMs + peer.retryMs * this.#jitter()
@@ -150,10 +157,9 @@ class Joiner {
     const alive = this.#serf.view().others.filter(member => member.isAlive)
     peer.lastResponse = { addresses, aliveMembers: alive.map(member => member.name) }
     delete peer.errors
-    // The peer may need a moment until it is in the cluster.
+    // Wait before the next attempt, because the peer may take a moment to appear as a member.
     peer.nextTryMs = Math.max(peer.nextTryMs, this.#deps.clock.nowMs() + CHECK_MS)
-    // If this node was alone, `#updatePeer` logs instead that this node has joined the
-    // cluster.
+    // If this node was alone until now, `#updatePeer` logs "joined the cluster" instead.
     if (peer.isLoggedAsMissing && this.#isInCluster)
       this.#deps.log.info({ address: peer.address }, 'a peer from the join list is now reachable')
     peer.isLoggedAsMissing = false
@@ -167,7 +173,7 @@ class Joiner {
     else this.#logAlone()
   }
 
-  /** Logs a missing peer while other members are alive. */
+  /** Logs that a peer is missing. Only called while other members are alive. */
   #logMissing(peer: Peer, errors: readonly string[]): void {
     const { clock, log } = this.#deps
     const missingForMs = clock.nowMs() - (peer.missingSinceMs ?? clock.nowMs())
@@ -187,11 +193,12 @@ class Joiner {
   }
 
   /**
-   * Warns that no peer answers and that this node is alone. Logs nothing until every address was tried.
+   * Warns that this node is alone because no peer has responded. The warning is held back until every
+   * missing peer has been tried once.
    */
   #logAlone(): void {
-    // Peers that were never missing, such as this node itself, are not tried. Do not wait for
-    // them.
+    // Only wait for peers that are missing. The other peers, such as this node itself, are never
+    // contacted.
     const awaitsFirstTry = ({ missingSinceMs, lastResponse, errors }: Peer) =>
       missingSinceMs !== undefined && lastResponse === undefined && errors === undefined
     if (this.#isAloneLogged || this.peers.some(awaitsFirstTry)) return
@@ -201,7 +208,7 @@ class Joiner {
       'no peer from the join list has responded yet; this node is running on its own and will keep trying',
     )
     this.#isAloneLogged = true
-    // The warning has the errors of these peers, so they need no warning of their own.
+    // The warning above already includes these peers' errors, so don't log each peer again.
     for (const peer of this.peers) peer.isLoggedAsMissing ||= peer.errors !== undefined
   }
 
@@ -235,8 +242,8 @@ class Joiner {
 }
 
 /**
- * Waits for `work`, but returns undefined as soon as `signal` is aborted. A join can take 10
- * s.
+ * Returns the result of `work`, or undefined as soon as `signal` is aborted. This avoids waiting for a
+ * join, which can take 10 seconds.
  */
 function unlessAborted<T>(work: Promise<T>, signal: AbortSignal): Promise<T | undefined> {
   return new Promise((resolve, reject) => {

@@ -1,7 +1,7 @@
 /**
- * Lifeguard's health score of this node: 0 is healthy, a high score is bad. A node that lacks
- * CPU time or has a bad network must not suspect others too early. So it waits (score + 1)
- * times as long for the ack of a probe.
+ * This node's health score, as defined by Lifeguard: 0 is healthy, and higher scores are worse. A node
+ * that is short of CPU time or has a bad network must not suspect other members too early, so it waits
+ * (score + 1) times as long for a probe's ack.
  */
 export class Awareness {
   readonly #multiplierMax: number

@@ -7,9 +7,12 @@ export interface Broadcast {
   readonly message: Uint8Array
   /** A newer broadcast replaces an older one with the same key. */
   readonly key?: string | undefined
-  /** From this time on, `dropExpired` drops the message. */
+  /** The time at which the message expires, so that `dropExpired` removes it. */
   readonly untilMs?: number | undefined
-  /** Called when the message was sent often enough, replaced or pruned. */
+  /**
+   * Called when the message leaves the queue, because it was sent often enough, or was replaced or
+   * dropped.
+   */
   readonly done?: (() => void) | undefined
 }
 
@@ -19,14 +22,17 @@ interface Queued extends Broadcast {
   transmits: number
 }
 
-/** Returns how often each message is sent: `mult * ceil(log10(members + 1))`, at least 1. */
+/**
+ * Returns how many times each message is sent: `mult * ceil(log10(members + 1))`, but at least once.
+ */
 export function retransmitLimit(mult: number, members: number): number {
   return Math.max(1, mult * Math.ceil(Math.log10(members + 1)))
 }
 
 /**
- * The messages that wait for gossip, as in the TransmitLimitedQueue of Go's memberlist.
- * Messages that were sent less often come first, then longer ones, then newer ones.
+ * The queue of messages that are waiting to be gossiped, like `TransmitLimitedQueue` in Go's
+ * memberlist. The messages that were sent the fewest times go first. Ties go to the longer message, and
+ * then to the newer message.
  */
 export class BroadcastQueue {
   /** The messages, in the order in which they are sent. A packet takes the first messages that fit. */
@@ -46,17 +52,18 @@ export class BroadcastQueue {
       this.#queue.splice(this.#indexFor(replaced), 1)
       replaced.done?.()
     }
-    // Messages with a key are limited by the number of members. Any member can send endless others.
+    // Only messages without a key need limits, because any member can make us queue any number of them.
+    // Messages with a key are already bounded by the number of members.
     if (key === undefined && message.length > PACKET_BYTES_MAX) return done?.()
     this.#insert(added)
     if (key === undefined) this.prune(QUEUED_MAX)
   }
 
   /**
-   * Takes the messages for one packet, and counts them as sent.
-   * @param overhead additional bytes for each message
-   * @param budget free bytes in the packet
-   * @param limit how often each message is sent: see `retransmitLimit`
+   * Returns the messages for one packet, and counts each of them as sent once more.
+   * @param overhead the number of bytes that each message needs in addition to its length
+   * @param budget the number of free bytes in the packet
+   * @param limit how many times each message is sent in total (see `retransmitLimit`)
    */
   fill(overhead: number, budget: number, limit: number): Uint8Array[] {
     const taken: Queued[] = []
@@ -74,7 +81,10 @@ export class BroadcastQueue {
     return taken.map(({ message }) => message)
   }
 
-  /** Keeps at most `itemsMax` messages: those that were sent least often. */
+  /**
+   * Shrinks the queue to at most `itemsMax` messages, keeping the messages that were sent the fewest
+   * times.
+   */
   prune(itemsMax: number): void {
     for (const item of this.#queue.splice(itemsMax)) this.#finish(item)
   }
@@ -95,7 +105,10 @@ export class BroadcastQueue {
     item.done?.()
   }
 
-  /** Returns the index of the item, or the index where it belongs. */
+  /**
+   * Returns the item's index in the sorted queue, or the index at which to insert the item if it isn't
+   * queued.
+   */
   #indexFor(item: Queued): number {
     let [low, high] = [0, this.#queue.length]
     while (low < high) {

@@ -13,9 +13,9 @@ import type { Ack, IndirectPing, Nack, Ping, PacketMessage } from './wire/messag
 import type { Sender } from './sender.ts'
 
 /**
- * How long this node remembers members that have failed or left. Go's memberlist forgets them
- * after 30 s. A peer that still lists them as alive can then bring them back with a push/pull.
- * In 5 minutes, several push/pulls correct each peer's list, even with 200 members.
+ * How long this node remembers members that have failed or left. Go's memberlist forgets them after 30
+ * s, which lets a peer that still lists them as alive bring them back with a push/pull. Five minutes is
+ * long enough for several push/pulls to correct every peer's list, even with 200 members.
  */
 const FORGET_AFTER_MS = 5 * 60_000
 
@@ -32,34 +32,40 @@ interface Probe {
   readonly startedAtMs: number
   readonly deadlineMs: number
   /**
-   * The timer of the current phase. In the first phase, it limits the wait for a direct ack. In the
-   * second phase, it ends the probe.
+   * The timer of the probe's current phase. In the first phase, it is the timeout for a direct ack. In
+   * the second phase, which sends indirect pings, it is the deadline of the whole probe.
    */
   timer: QueuedTimer | undefined
   hasAskedOthers: boolean
   hasSendFailed: boolean
-  /** Number of members that will send a nack if the target does not answer them. */
+  /**
+   * The number of members that were asked to ping the target, and that will send a nack if the target
+   * doesn't respond.
+   */
   nacksExpected: number
   nacks: number
   hasStreamAck: boolean
 }
 
 /**
- * The times after the first packet at which `sendUntilAcked` repeats it. In a LAN, 95 % of acks arrive
- * within 30 ms.
+ * When `sendUntilAcked` resends a packet, in milliseconds after the first attempt. In a LAN, 95 % of
+ * acks arrive within 30 ms.
  */
 const REPEAT_AFTER_MS = [30, 90, 200]
 /**
- * The maximum number of pings that wait for an ack. Without a limit, a peer that requests many indirect
- * pings could make this node flood a third node.
+ * The maximum number of pings that can be waiting for an ack. Without a limit, a peer could make this
+ * node flood a third node by requesting many indirect pings.
  */
 const ACK_HANDLERS_MAX = 4096
-/** While this many pings wait for an ack, a message goes only by gossip. Invented members may never ack. */
+/**
+ * `sendUntilAcked` sends nothing while this many pings are waiting for an ack, so the message only
+ * spreads by gossip. The limit is needed because fake members may never ack.
+ */
 const DIRECT_MESSAGES_MAX = 256
 
 /**
- * Finds failed members. Probes one member at a time (SWIM §3.1). If the member does not ack a
- * ping, this node asks other members to ping it, and also pings it over TCP.
+ * Detects failed members by probing one member at a time (SWIM §3.1). If the member doesn't ack a ping,
+ * this node asks other members to ping it, and also pings it over TCP.
  */
 export class FailureDetector {
   readonly #context: SwimContext
@@ -98,8 +104,8 @@ export class FailureDetector {
   }
 
   /**
-   * Handles a packet that could not be sent to `node`. If that member is being probed, starts the
-   * indirect pings at once.
+   * Handles a failure to send a packet to `node`. If that member is being probed, the indirect pings
+   * start immediately.
    */
   handleSendError(node: string, nowMs: number): void {
     const probe = this.#probe
@@ -109,7 +115,7 @@ export class FailureDetector {
     this.#probeIndirectly(probe, nowMs)
   }
 
-  /** Pings `target` for another member, and reports the result to that member. */
+  /** Pings `target` on behalf of another member, and reports the result to that member. */
   relayPing(request: IndirectPing, from: Address, target: Address, nowMs: number): void {
     const { seqNo, sourceNode = '' } = request
     const requester = this.#context.table.get(sourceNode)
@@ -124,9 +130,9 @@ export class FailureDetector {
   }
 
   /**
-   * Sends a message and a ping to a member. Repeats both up to 3 times, until the ping is
+   * Sends a message to a member together with a ping, and resends both up to 3 times until the ping is
    * acked.
-   * @param createMessage called for each packet, so that the newest data is sent
+   * @param createMessage called for each attempt, so that the latest data is sent
    */
   sendUntilAcked(member: Member, createMessage: () => PacketMessage, nowMs: number): void {
     if (this.#ackHandlers.size >= DIRECT_MESSAGES_MAX) return
@@ -141,7 +147,7 @@ export class FailureDetector {
     send()
   }
 
-  /** Pings a node, which can be dead or unknown to this node. */
+  /** Sends a single ping to a node, even if that node is dead or not in the member list. */
   pingOnce(
     node: string,
     to: Address,
@@ -191,7 +197,8 @@ export class FailureDetector {
   }
 
   /**
-   * Returns the member to probe next. Members whose name is also claimed by another address come first.
+   * Returns the member to probe next. A member is probed out of turn if a node at another address
+   * claims the same name.
    */
   #nextTarget(nowMs: number): SwimEntry | undefined {
     const { table, conflictingNames } = this.#context
@@ -210,7 +217,8 @@ export class FailureDetector {
 
   #sendPing({ target, ping }: Probe): void {
     if (target.state === 'alive') return this.#sender.sendWithGossip(addressOf(target), target, ping)
-    // Lifeguard's buddy system: the target learns at once that it is suspect, and can refute.
+    // Lifeguard's buddy system: tell the target directly that it is suspected, so that it can refute
+    // the suspicion immediately.
     const { incarnation, name: node } = target
     const from = this.#membership.local.name
     this.#sender.sendWithoutGossip(target, [ping, { type: 'suspect', incarnation, node, from }])
@@ -241,7 +249,8 @@ export class FailureDetector {
     if (!probe.hasSendFailed) this.#context.awareness.improve()
     this.#membership.confirmAddress(probe.target)
     const rttMs = nowMs - probe.startedAtMs
-    // If others were asked, the ack can come from one of them, after more than a round trip.
+    // Only a direct ack gives a valid round-trip time. Once indirect pings were sent, the ack may have
+    // been relayed by another member.
     if (!probe.hasAskedOthers)
       this.#context.emit({ kind: 'ping-done', member: probe.target, rttMs, payload })
     this.#endProbe(nowMs)
@@ -255,7 +264,8 @@ export class FailureDetector {
       awareness.improve()
       log('warn', { member: target.name }, 'member answers on TCP but not on UDP; is UDP blocked?')
     } else {
-      // If the helpers send no nacks either, the problem may be this node's own network.
+      // If the members that we asked for indirect pings didn't send nacks either, the problem may be
+      // this node's own network.
       awareness.worsen(nacksExpected === 0 ? 1 : Math.max(0, nacksExpected - nacks))
       this.#membership.handleFailedProbe(target, incarnation, nowMs)
     }

@@ -1,8 +1,8 @@
 /**
- * The membership protocol of HashiCorp's Go library memberlist: SWIM with Lifeguard. The
- * bytes on the wire are the same, so Serf agents can be members of the cluster. `Swim` is the
- * protocol without I/O, `wire/` encodes and decodes its messages, and `drivers/` runs it on
- * UDP and TCP.
+ * Implements the membership protocol of HashiCorp's Go library memberlist, which is SWIM with the
+ * Lifeguard extensions. The wire format is the same, so Serf agents can be members of the cluster.
+ * `Swim` is the protocol without I/O, `wire/` encodes and decodes its messages, and `drivers/` runs it
+ * over UDP and TCP.
  */
 export { type QueuedTimer, TimerQueue } from './timer-queue.ts'
 export { BroadcastQueue, retransmitLimit } from './broadcast-queue.ts'

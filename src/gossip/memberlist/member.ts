@@ -9,26 +9,30 @@ export interface MemberInfo {
   readonly name: string
   /** 4 or 16 bytes. Peers treat the two forms of an IPv4 address as different addresses. */
   readonly addr: Uint8Array
-  /** `addr` as text. An IPv4-mapped IPv6 address is shown as IPv4. */
+  /** `addr` as a string. An IPv4-mapped IPv6 address is shown as IPv4. */
   readonly ip: string
   readonly port: number
   readonly meta: Uint8Array
   readonly vsn: Versions
 }
 
-/** A member of the cluster, as this node sees it. The fields are always up to date. */
+/**
+ * A member of the cluster, as this node sees it. This is a live view, so its fields change when the
+ * member does.
+ */
 export interface Member extends MemberInfo {
   readonly incarnation: number
   readonly state: MemberState
   /**
-   * The time of the last change of `state`, by the clock of `Swim`. That clock stops while the process
-   * is suspended.
+   * When `state` last changed. The time comes from the clock in `Swim`, which doesn't advance while the
+   * process is suspended.
    */
   readonly stateChangedAtMs: number
 }
 
 /**
- * An entry of a `SwimTable`. Compare entries by name: `get` can return a new object each time.
+ * A member's entry in a `SwimTable`. Compare entries by name rather than by identity, because
+ * `SwimTable.get` can return a new object each time.
  */
 export interface SwimEntry extends Member {
   info: MemberInfo
@@ -39,8 +43,8 @@ export interface SwimEntry extends Member {
   suspicion: Suspicion | undefined
   hasFailedLastProbe: boolean
   /**
-   * An alive message that claims this member's name for another address. It is applied if the next
-   * probe fails.
+   * An alive message in which a node at another address claims this member's name. The message is
+   * applied if the next probe of this member fails.
    */
   conflictingAlive: Alive | undefined
   setState(state: MemberState, nowMs: number): void
@@ -76,8 +80,8 @@ export abstract class MemberInfoGetters {
 }
 
 /**
- * A node that knows this many members ignores new ones. That is more than twice the size that Muster is made
- * for. The limit is needed, because a member can invent others.
+ * Once a node knows this many members, it ignores new members. The limit is more than twice the cluster
+ * size that Muster is designed for. It is needed because a member can announce fake members.
  */
 export const MEMBERS_MAX = 500
 /** The maximum size of a member's metadata (MetaMaxSize in Go's memberlist). */
@@ -86,13 +90,14 @@ export const META_BYTES_MAX = 512
 export const NAME_LENGTH_MAX = 512
 
 /**
- * These functions check a member's features by `vsn[1]`, the highest protocol version that the member
- * understands.
+ * Returns true if the member responds to pings over TCP. Like the next two functions, this looks at
+ * `vsn[1]`, the highest protocol version that the member understands.
  */
 export const answersStreamPings = (member: Member): boolean => member.vsn[1] >= 3
 export const sendsNacks = (member: Member): boolean => member.vsn[1] >= 4
 export const understandsCrc = (member: Member): boolean => member.vsn[1] >= 5
 
+/** Returns true if the member is alive or suspect, which means that it has neither failed nor left. */
 export const isUp = (member: Member): boolean => member.state === 'alive' || member.state === 'suspect'
 
 export function addressOf(member: Member): Address {

@@ -25,7 +25,7 @@ import {
 import { Suspicion, suspicionTimes } from './suspicion.ts'
 import { areValidVersions } from './version-check.ts'
 
-/** Data and functions that the parts of one `Swim` share. */
+/** The state and helper functions that the components of a `Swim` instance share. */
 export interface SwimContext {
   readonly config: SwimConfig
   readonly table: SwimTable
@@ -33,19 +33,25 @@ export interface SwimContext {
   readonly awareness: Awareness
   readonly timers: TimerQueue
   /**
-   * The member names that are claimed by two addresses. The members with these names are probed next.
+   * The member names that two different addresses claim. The members with these names are probed next.
    */
   readonly conflictingNames: Set<string>
   readonly wallMs: () => number
   readonly encode: (message: PacketMessage) => Uint8Array
-  /** Returns a shared object with the same fields, to save memory. */
+  /**
+   * Returns an object equal to `info` that may be shared with other nodes, which saves memory in the
+   * simulator.
+   */
   readonly intern: (info: MemberInfo) => MemberInfo
   readonly emit: (effect: SwimEffect) => void
   readonly log: (level: 'info' | 'warn', fields: LogFields, sentence: string) => void
 }
 
 const U32_MAX = 0xffff_ffff
-/** Incarnations up to this number plus the Unix time in seconds are accepted. No honest member counts so far. */
+/**
+ * The base of the limit on incarnation numbers: the limit is this number plus the Unix time in seconds.
+ * No honest member reaches such a high incarnation.
+ */
 const INCARNATION_BASE = 2 ** 30
 
 /** The fields that an alive message and an entry of a push/pull have in common. */
@@ -90,9 +96,12 @@ export class Membership {
     return { type: 'alive', incarnation, node, addr, port, meta, vsn }
   }
 
-  /** Gossips that this node is alive. Calls `done` when the message was sent often enough. */
+  /**
+   * Gossips that this node is alive, and calls `done` once the message has been sent the required
+   * number of times.
+   */
   announceSelf(nowMs: number, done?: () => void): void {
-    const isJoin = !isUp(this.local) // a new entry of the table is `dead`
+    const isJoin = !isUp(this.local) // a new table entry starts out as `dead`
     this.#gossipOwnAlive(this.local.incarnation, nowMs, done)
     this.#context.emit({ kind: 'changed', change: isJoin ? 'join' : 'update', member: this.local })
   }
@@ -101,7 +110,10 @@ export class Membership {
     this.local.info = this.#context.intern({ ...this.local.info, meta })
   }
 
-  /** Gossips that this node leaves, and then emits `left`. Stops refuting at once. */
+  /**
+   * Gossips that this node is leaving, and emits `left` once that is done. From now on, this node no
+   * longer refutes messages that declare it dead.
+   */
   leave(nowMs: number): void {
     if (this.isLeaving) return
     this.isLeaving = true
@@ -146,17 +158,18 @@ export class Membership {
   }
 
   /**
-   * Applies an entry of a peer's list. The state `dead` only makes the member suspect,
-   * because the peer can be wrong.
+   * Applies one entry of a peer's member list. An entry in the state `dead` only makes the member
+   * suspect, because the peer may be wrong.
    */
   mergeNode(entry: PushPullNode, nowMs: number): void {
     const { name: node, incarnation } = entry
     const state = MEMBER_STATES[entry.state]
     if (state === 'alive') {
-      // Most entries say nothing new. No message object is created for them.
+      // Most entries contain nothing new, so check that first to avoid allocating a message for each of
+      // them.
       if (this.#canChangeMember(node, entry)) this.#applyAlive({ type: 'alive', node, ...entry }, nowMs)
     } else if (state === 'suspect' || state === 'dead') {
-      // As in Go's memberlist, this node is the accuser, and not the peer.
+      // As in Go's memberlist, name this node as the accuser rather than the peer.
       this.handleSuspect({ type: 'suspect', incarnation, node, from: this.local.name }, nowMs)
     } else if (state === 'left') this.handleDead(leaveMessage(entry), nowMs)
   }
@@ -166,13 +179,15 @@ export class Membership {
     if (!this.#leavesRoom(alive.incarnation, member)) return false
     if (member === undefined) return isValid(node, alive)
     if (this.isLeaving && this.isLocal(member)) return false
-    // A node that has restarted at another address counts its incarnations from 1 again.
+    // Don't reject an old incarnation from a different address, because a node that restarted there
+    // counts its incarnations from 1 again.
     return (!this.#isOld(member, alive) || this.#hasOtherAddress(member, alive)) && isValid(node, alive)
   }
 
   /**
-   * False for an incarnation so high that the member could not refute it. The limit rises by one each
-   * second, so each accepted incarnation soon has room above it (docs/decisions/0051).
+   * Returns false if the incarnation number is so high that the member couldn't refute it with a higher
+   * number. The limit rises by one every second, so any accepted incarnation can soon be refuted
+   * (docs/decisions/0051).
    */
   #leavesRoom(incarnation: number, member: Member | undefined): boolean {
     if (incarnation <= Math.max(INCARNATION_BASE, member?.incarnation ?? 0)) return true
@@ -205,7 +220,11 @@ export class Membership {
     else this.#updateMember(member, alive, nowMs)
   }
 
-  /** If the table is full, removes the dead members that get no gossip any more. @returns false if it is still full */
+  /**
+   * Makes room for a new member if the table is full, by removing the dead members that no longer
+   * receive gossip.
+   * @returns false if the table is still full
+   */
   #makeRoom(name: string, nowMs: number): boolean {
     const { table, config, log } = this.#context
     const isFull = () => table.size >= config.membersMax
@@ -233,9 +252,9 @@ export class Membership {
   }
 
   /**
-   * A name can move to another address if its member is dead, has left, or did not answer this
-   * node's last probe, for example after a container has restarted on another host. Nobody can
-   * steal the name of a member that answers.
+   * Returns true if the member's name may move to another address, for example because its container
+   * restarted on another host. That is only allowed if the member is dead, has left, or failed this
+   * node's latest probe, so that nobody can steal the name of a member that responds.
    */
   #mayChangeAddress(member: SwimEntry): boolean {
     if (this.isLocal(member)) return false
@@ -243,7 +262,8 @@ export class Membership {
   }
 
   /**
-   * Reports that another address announces a member's name. The member is then probed next.
+   * Reports that a node at another address claims an existing member's name, and makes that member the
+   * next one to be probed.
    */
   #reportConflict(existing: SwimEntry, alive: Alive): void {
     if (!this.isLocal(existing)) {
@@ -261,7 +281,10 @@ export class Membership {
     if (alive.incarnation !== incarnation || !isSame) this.#refute(alive.incarnation, nowMs)
   }
 
-  /** Ends a name conflict, after an ack or an alive message has confirmed the address. */
+  /**
+   * Clears any pending name conflict for the member, because an ack or an alive message confirmed its
+   * address.
+   */
   confirmAddress(member: SwimEntry): void {
     member.hasFailedLastProbe = false
     member.conflictingAlive = undefined
@@ -269,8 +292,8 @@ export class Membership {
   }
 
   /**
-   * Makes the member suspect. If a node at another address has claimed the member's name, the member
-   * gets that address.
+   * Marks a member as suspect after a failed probe. If a node at another address has claimed the
+   * member's name, the name moves to that address.
    */
   handleFailedProbe(member: SwimEntry, incarnation: number, nowMs: number): void {
     const { name: node, conflictingAlive } = member
@@ -291,7 +314,7 @@ export class Membership {
       this.#context.emit({ kind: 'changed', change: isJoin ? 'join' : 'update', member })
   }
 
-  /** Refutes a message about this node: gossips `alive` with a higher incarnation. */
+  /** Refutes a false message about this node, by gossiping `alive` with a higher incarnation. */
   #refute(accusedIncarnation: number, nowMs: number): void {
     this.#context.awareness.worsen(1)
     this.#gossipOwnAlive(Math.max(this.local.incarnation, accusedIncarnation), nowMs)
@@ -342,8 +365,8 @@ export class Membership {
 }
 
 /**
- * Returns the message that says that a member has left. It is a `dead` message in which `from` equals
- * `node`.
+ * Creates the message which announces that a member has left. On the wire, that is a `dead` message in
+ * which `from` equals `node`.
  */
 export function leaveMessage({ name, incarnation }: Pick<Member, 'name' | 'incarnation'>): Dead {
   return { type: 'dead', incarnation, node: name, from: name }

@@ -9,12 +9,15 @@ const lan = {
   pushPullIntervalMs: 30_000,
   probeIntervalMs: 1000,
   probeTimeoutMs: 500,
-  /** Maximum factor for the probe interval of an unhealthy node. */
+  /** The maximum factor by which an unhealthy node lengthens its probe interval. */
   awarenessMaxMultiplier: 8,
   gossipIntervalMs: 200,
-  /** How many members get gossip at each interval. */
+  /** How many members this node sends gossip to in each gossip interval. */
   gossipNodes: 3,
-  /** How long a dead member still gets gossip, so that it can refute. */
+  /**
+   * How long a dead member still receives gossip, so that it can refute its death if it is in fact
+   * alive.
+   */
   gossipToTheDeadMs: 30_000,
 }
 

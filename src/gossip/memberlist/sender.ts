@@ -16,7 +16,10 @@ export class Sender {
     this.#delegate = delegate
   }
 
-  /** Sends a message and as much gossip as fits. @param member the receiver, if it is known */
+  /**
+   * Sends a message, and fills the rest of the packet with queued gossip.
+   * @param member the recipient, if it is a known member
+   */
   sendWithGossip(to: Address, member: Member | undefined, message: PacketMessage): void {
     const first = this.#context.encode(message)
     this.#send(to, member, [first, ...this.#takeGossip(PACKET_BYTES_MAX - first.length)])
@@ -26,7 +29,10 @@ export class Sender {
     this.#send(addressOf(member), member, messages.map(this.#context.encode))
   }
 
-  /** Sends gossip. @returns false if there is none to send */
+  /**
+   * Sends a packet of queued gossip to a member.
+   * @returns false if there was nothing to send
+   */
   sendGossip(member: Member): boolean {
     const parts = this.#takeGossip(PACKET_BYTES_MAX)
     if (parts.length === 0) return false
@@ -39,7 +45,10 @@ export class Sender {
     this.#context.emit({ kind: 'send', to, parts, crc, node: member?.name })
   }
 
-  /** Takes messages about members first, then the messages of the delegate. */
+  /**
+   * Takes up to `bytesMax` bytes of queued gossip. Membership messages have priority, and the
+   * delegate's messages fill the remaining space.
+   */
   #takeGossip(bytesMax: number): Uint8Array[] {
     const { queue, config, table } = this.#context
     const budget = bytesMax - COMPOUND_HEADER_BYTES - config.packetOverheadBytes

@@ -1,6 +1,6 @@
 import type { QueuedTimer } from './timer-queue.ts'
 
-/** How long a suspicion lasts. Calculated when it starts. */
+/** The limits on how long a suspicion lasts, which are calculated when the suspicion starts. */
 export interface SuspicionTimes {
   readonly minMs: number
   readonly maxMs: number
@@ -20,19 +20,19 @@ export function suspicionTimes(
   const minMs = ((config.suspicionMult * scaleTimes1000) / 1000) * config.probeIntervalMs
   const maxMs = config.suspicionMaxTimeoutMult * minMs
   const confirmationsWanted = Math.max(0, config.suspicionMult - 2) // as in Go's memberlist
-  const membersWhoCanConfirm = members - 2 // all but the suspect and its first accuser
-  // If too few members can confirm, the suspicion always lasts `minMs`.
+  const membersWhoCanConfirm = members - 2 // everyone except the suspect and its first accuser
+  // If the cluster is too small to provide enough confirmations, the suspicion always lasts `minMs`.
   const usesConfirmations = maxMs > minMs && membersWhoCanConfirm >= confirmationsWanted
   return { minMs, maxMs, confirmationsWanted: usesConfirmations ? confirmationsWanted : 0 }
 }
 
 /**
- * A suspicion, which ends when the time to refute it is over (SWIM §4.2). Confirmations
- * shorten this time (Lifeguard).
+ * The suspicion that a member has failed. The member has a limited time to refute the suspicion (SWIM
+ * §4.2), and confirmations from other members shorten that time (Lifeguard).
  */
 export class Suspicion {
   readonly startedAtMs: number
-  /** Runs when the suspicion ends. `Membership` sets and cancels it. */
+  /** The timer that fires when the suspicion times out. `Membership` sets and cancels it. */
   timer: QueuedTimer | undefined
   readonly #times: SuspicionTimes
   readonly #accuser: string
@@ -48,7 +48,10 @@ export class Suspicion {
     this.#times = times
   }
 
-  /** Adds a confirmation. @returns true if it shortens the suspicion, and must be gossiped */
+  /**
+   * Records that the member `from` confirmed the suspicion.
+   * @returns true if the confirmation shortens the suspicion, in which case it must be gossiped
+   */
   confirm(from: string): boolean {
     const confirmedBy = this.#confirmedBy ?? []
     if (confirmedBy.length >= this.#times.confirmationsWanted) return false
@@ -58,9 +61,9 @@ export class Suspicion {
   }
 
   /**
-   * Returns when the suspicion ends: after `max - (max - min) * ln(c + 1) / ln(k + 1)`, where
-   * c is the number of confirmations and k is `confirmationsWanted`. Rounded down to a
-   * millisecond, as in Serf.
+   * Returns the time at which the suspicion times out. Its duration is
+   * `max - (max - min) * ln(c + 1) / ln(k + 1)`, where c is the number of confirmations and k is
+   * `confirmationsWanted`. The duration is rounded down to a whole millisecond, as in Serf.
    */
   dueMs(): number {
     const { minMs, maxMs, confirmationsWanted } = this.#times

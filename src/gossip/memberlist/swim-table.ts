@@ -13,8 +13,9 @@ export interface SwimTable {
   get(name: string): SwimEntry | undefined
   all(): IterableIterator<SwimEntry>
   /**
-   * Adds a member with a new name. Its state is `dead` until the caller changes it. Its place
-   * in the probe order is random, so that not all nodes probe it at the same time.
+   * Adds a member whose name isn't in the table yet. Its state is `dead` until the caller changes it.
+   * The member gets a random position in the probe order, so that the nodes don't all probe it at the
+   * same time.
    */
   add(info: MemberInfo, nowMs: number): SwimEntry
   /**
@@ -25,16 +26,21 @@ export interface SwimTable {
     isTarget: (member: SwimEntry) => boolean,
     isReapable: (member: SwimEntry) => boolean,
   ): SwimEntry | undefined
-  /** Ends the round of probes early, and removes the members for which `isReapable` is true. */
+  /**
+   * Starts a new round of probes, even if the current round isn't finished, and removes the members for
+   * which `isReapable` is true.
+   */
   startRound(isReapable: (member: SwimEntry) => boolean): void
   /**
-   * Returns up to `count` random members for which `isWanted` is true. Can return fewer than
-   * there are: as in Go's memberlist, it gives up after `3 * size` random draws.
+   * Returns up to `count` random members for which `isWanted` is true. It may miss matching members,
+   * because it gives up after `3 * size` random draws, as Go's memberlist does.
    */
   randomMembers(count: number, isWanted: (member: SwimEntry) => boolean): SwimEntry[]
 }
 
-/** The table of a real agent, with one object for each entry. */
+/**
+ * The `SwimTable` that real agents use. Unlike the simulator's table, it stores one object per entry.
+ */
 export class PlainTable implements SwimTable {
   readonly #byName = new Map<string, SwimEntry>()
   #probeList: SwimEntry[] = []
@@ -72,7 +78,7 @@ export class PlainTable implements SwimTable {
     isTarget: (member: SwimEntry) => boolean,
     isReapable: (member: SwimEntry) => boolean,
   ): SwimEntry | undefined {
-    // `<=`, because the start of a new round also counts as a try.
+    // The loop uses `<=` because starting a new round uses up one iteration.
     for (let tries = 0; tries <= this.#probeList.length; tries++) {
       const candidate = this.#probeList[this.#probeIndex++]
       if (candidate === undefined) this.startRound(isReapable)

@@ -42,7 +42,7 @@ export type SwimEffect =
   | { readonly kind: 'user'; readonly body: Uint8Array }
   /** A node at the address `other` announces the name of the member `existing`. */
   | { readonly kind: 'conflict'; readonly existing: Member; readonly other: Address }
-  /** The member has acked a probe. `payload` is from its `Delegate.ackPayload`. */
+  /** The member acked a probe. `payload` is what `Delegate.ackPayload` returned on that member. */
   | {
       readonly kind: 'ping-done'
       readonly member: Member
@@ -50,11 +50,14 @@ export type SwimEffect =
       readonly payload: Uint8Array | undefined
     }
   /**
-   * `Memberlist.updateMeta` can now resolve. Either the message with the new metadata was gossiped
-   * often enough, or a newer message has replaced it, or this node is alone or leaving.
+   * Lets the matching `Memberlist.updateMeta` call resolve. This is emitted once the new metadata has
+   * been gossiped often enough or was replaced by a newer message, and immediately if this node is
+   * alone or leaving.
    */
   | { readonly kind: 'announced'; readonly updateNumber: number }
-  /** This node has left: its leave message was sent often enough. */
+  /**
+   * This node has finished leaving, because its leave message was sent the required number of times.
+   */
   | { readonly kind: 'left' }
   | {
       readonly kind: 'log'
@@ -73,9 +76,12 @@ export type MemberChange = 'join' | 'leave' | 'update'
 export interface Delegate {
   /** Returns data to send with every ack. Serf sends its network coordinate. */
   ackPayload(): Uint8Array | undefined
-  /** Returns messages that fit into `budget` bytes. Each takes `overhead` additional bytes. */
+  /**
+   * Returns queued user messages that together fit into `budget` bytes, counting `overhead` extra bytes
+   * for each message.
+   */
   broadcasts(overhead: number, budget: number): Uint8Array[]
-  /** Returns the number of user messages that wait for gossip. */
+  /** Returns the number of user messages that are waiting to be gossiped. */
   queued(): number
   /** Returns data to send with every push/pull. */
   localState(join: boolean): Uint8Array
@@ -84,6 +90,6 @@ export interface Delegate {
 export interface SwimConfig extends Timing, Omit<MemberInfo, 'ip'> {
   /** Number of bytes that encryption adds to each packet. */
   readonly packetOverheadBytes: number
-  /** With this many members in the table, new ones are ignored. */
+  /** New members are ignored once the table has this many entries. */
   readonly membersMax: number
 }

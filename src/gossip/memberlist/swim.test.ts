@@ -29,8 +29,8 @@ const bytesOf = (ip: string) => ipToBytes(ip) ?? new Uint8Array(0)
 const addressOf = (number: number): Address => ({ ip: `10.0.0.${number}`, port: 7946 })
 
 /**
- * Runs one `Swim`, the node `us` at 10.0.0.1. The tests play the other members: m2, m3, … at
- * 10.0.0.2, 10.0.0.3, …
+ * Runs a single `Swim`, which is the node `us` at 10.0.0.1. The tests play the other members: `m2` at
+ * 10.0.0.2, `m3` at 10.0.0.3, and so on.
  */
 class TestNode {
   readonly swim: Swim
@@ -162,7 +162,7 @@ test('a name moves to the new address when the member that has it does not answe
   expect(node.receive(alive(2, { addr: bytesOf('10.0.0.77'), incarnation: 1 }))[0]?.kind).toBe(
     'conflict',
   )
-  const effects = node.run(4000) // the test answers no ping
+  const effects = node.run(4000) // The test doesn't respond to any ping.
   expect(node.swim.member('m2')).toMatchObject({ ip: '10.0.0.77', state: 'alive' })
   expect(messages(effects)).toContainEqual(expect.objectContaining({ type: 'alive', node: 'm2' }))
 })
@@ -248,19 +248,21 @@ test('the log says in whole milliseconds how long a suspect had to refute', () =
 test('confirmations shorten a suspicion, and only independent ones are gossiped (6.6)', () => {
   const node = new TestNode(13, { probeIntervalMs: 1000, gossipIntervalMs: 1e6 })
   node.receive(suspect('m2', 'm3'))
-  node.receive(suspect('m2', 'm3')) // the first accuser again: not independent
+  // This comes from the first accuser again, so it is not an independent confirmation.
+  node.receive(suspect('m2', 'm3'))
   node.run(12_000)
   expect(node.state('m2')).toBe('suspect')
   node.receive(suspect('m2', 'm4'))
   node.receive(suspect('m2', 'm5'))
   node.run(1)
-  expect(node.state('m2')).toBe('dead') // both confirmations are there, and the minimum of 4.452 s is over
+  // Both confirmations have arrived, and the minimum timeout of 4.452 s has passed.
+  expect(node.state('m2')).toBe('dead')
 })
 
 test('a confirmation can end a suspicion at once, and the node does not take this for a suspension of its process', () => {
   const node = new TestNode(13, { probeIntervalMs: 1e6, gossipIntervalMs: 1e6 })
   node.receive(suspect('m2', 'm3'))
-  node.run(20e6) // the minimum of 4.452 probe intervals has passed, the maximum has not
+  node.run(20e6) // The minimum timeout of 4.452 probe intervals has passed, but the maximum has not.
   node.receive(suspect('m2', 'm4'))
   node.receive(suspect('m2', 'm5'))
   expect(node.swim.nextTickMs()).toBe(node.nowMs)
@@ -311,7 +313,7 @@ test('a member that pings after it has left is asked to refute its leave', () =>
   node.receive(dead('m2', 'm2', 5))
   expect(answers()[1]).toEqual({ to: addressOf(2), messages: [dead('m2', 'm2', 5)] })
   node.receive(alive(2, { incarnation: 6 }))
-  expect(answers()).toHaveLength(1) // only the ack
+  expect(answers()).toHaveLength(1) // Only the ack is sent.
 })
 
 test('a node whose ping is not answered asks other members and tries TCP, and only then suspects (6.7)', () => {
@@ -445,7 +447,8 @@ test('a node that leaves gossips it, no longer refutes, and still answers pings 
   node.swim.leave(0)
   expect(node.run(3000)).toContainEqual({ kind: 'left' })
   const update = node.swim.updateMeta(Uint8Array.of(1), ['m2'], 9, node.nowMs)
-  expect(update).toEqual([{ kind: 'announced', updateNumber: 9 }]) // and stays gone
+  // Nothing is sent, because an alive message would undo the leave.
+  expect(update).toEqual([{ kind: 'announced', updateNumber: 9 }])
   node.receive(dead('us', 'm2', 50))
   expect(node.swim.local).toMatchObject({ state: 'left', incarnation: 1 })
   expect(messages(node.receive({ type: 'ping', seqNo: 1, node: 'us' }))[0]).toMatchObject({
@@ -520,7 +523,7 @@ test('a message that the delegate queues is sent with the next gossip', () => {
 
 test('alive members get gossip before dead ones, because each message is sent only a few times', () => {
   const node = new TestNode(4, { retransmitMult: 2, probeIntervalMs: 1e6 })
-  node.run(10_000) // until the messages about the joins are sent
+  node.run(10_000) // Wait until the messages about the joins have been sent.
   for (const name of ['m2', 'm3']) node.receive(dead(name, 'm4'))
   node.run(10_000)
   for (let round = 0; round < 20; round++) {

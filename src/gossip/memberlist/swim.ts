@@ -23,40 +23,48 @@ import { Sender } from './sender.ts'
 import { incompatibilityError } from './version-check.ts'
 
 /**
- * Encodes and decodes messages. The simulator has its own codec, which passes objects on
- * instead of bytes.
+ * Encodes and decodes messages. The simulator substitutes a codec that passes message objects through
+ * without serializing them.
  */
 export interface MessageCodec {
   encode(message: PacketMessage): Uint8Array
-  /** @throws if the message is invalid. It is then dropped */
+  /**
+   * Decodes one message of a packet.
+   * @throws if the message is invalid, in which case `Swim` drops it
+   */
   decode(part: Uint8Array): PacketMessage
-  /** Returns a shared object with the same fields, to save memory. Default: returns `info`. */
+  /**
+   * Returns an object equal to `info` that may be shared with other nodes, to save memory. By default,
+   * `info` itself is used.
+   */
   intern?(info: MemberInfo): MemberInfo
 }
 
 export interface SwimDeps {
   readonly random: Random
   readonly delegate: Delegate
-  /** Returns the wall clock, which limits the incarnations. */
+  /** Returns the wall-clock time, from which the highest acceptable incarnation number is derived. */
   readonly wallMs: () => number
   readonly codec?: MessageCodec
-  /** Must be empty. Default: a `PlainTable`. */
+  /** The member table, which must start out empty. Defaults to a `PlainTable`. */
   readonly table?: SwimTable
 }
 
-/** If a timer is late by more than this, the process was suspended, and not just slow. */
+/**
+ * If a timer is late by more than this, assume that the process was suspended rather than merely slow.
+ */
 const SUSPENDED_MS_MIN = 1000
-/** Pings from unknown nodes start at most one push/pull in this time. */
+/** The minimum interval between push/pulls that are triggered by pings from unknown nodes. */
 const ASK_INTERVAL_MS_MIN = 1000
 
 /**
- * The protocol of Go's memberlist (SWIM with Lifeguard) without I/O, as a state machine. The
- * same calls with the same random numbers have the same effects.
+ * The protocol of Go's memberlist (SWIM with Lifeguard) as a state machine without I/O. It is
+ * deterministic: the same calls with the same random numbers produce the same effects.
  *
- * `Swim` has its own clock, which stops while the process is suspended (SIGSTOP, a sleeping
- * host). If a call comes more than a second after the next timer was due, `Swim` assumes a
- * suspension, and the clock advances by one gossip interval at most. So no deadline ends
- * during a suspension, and waiting packets are read before a member becomes suspect.
+ * `Swim` keeps an internal clock that stops while the process is suspended, for example by SIGSTOP or
+ * because the host sleeps. If a call arrives more than a second after the next timer was due, `Swim`
+ * assumes a suspension and advances its clock by at most one gossip interval. As a result, no deadline
+ * expires during a suspension, and waiting packets are read before any member becomes suspect.
  */
 export class Swim {
   readonly #config: SwimConfig
@@ -76,7 +84,7 @@ export class Swim {
    */
   #nextGossipAtMs: number
   #gossipTimer: QueuedTimer | undefined
-  /** Time of the last call, by the clock of `Swim`. */
+  /** The time of the latest call, on the internal clock, which excludes suspensions. */
   #atMs: number
   #suspendedMs = 0
   #askedForMembersAtMs = Number.NEGATIVE_INFINITY
@@ -133,14 +141,14 @@ export class Swim {
   }
 
   /**
-   * Adds alive members without events and gossip. For simulations that start with a complete
-   * cluster.
+   * Adds members as alive, without emitting events or gossiping. This is for simulations that start
+   * with a complete cluster.
    */
   addAlive(others: Iterable<Member>, nowMs: number): void {
     this.#membership.addAlive(others, this.#advance(nowMs))
   }
 
-  /** Handles the messages of one packet. Invalid ones are dropped. */
+  /** Handles the messages of one packet, and drops any that are invalid. */
   receive(parts: readonly Uint8Array[], from: Address, nowMs: number): SwimEffect[] {
     const atMs = this.#advance(nowMs)
     for (const part of parts) {
@@ -172,8 +180,8 @@ export class Swim {
   }
 
   /**
-   * Answers a ping over TCP.
-   * @returns undefined if the ping is for a node with another name
+   * Returns the ack for a ping that arrived over TCP, or undefined if the ping is addressed to another
+   * node.
    */
   answerStreamPing(ping: Ping): Ack | undefined {
     if (!this.#mustAnswer(ping)) return undefined
@@ -195,9 +203,11 @@ export class Swim {
   }
 
   /**
-   * Applies the peer's message of a push/pull.
-   * @param part the entries to apply now. The whole list is checked with the first part
-   * @returns `refused`: the error if the lists are incompatible. Then nothing was applied
+   * Merges the member list from a peer's push/pull message.
+   * @param part the batch of entries to apply in this call. The whole list is checked for compatibility
+   *   along with the first batch.
+   * @returns the effects. If the lists are incompatible, `refused` contains the reason and nothing was
+   *   applied.
    */
   merge(list: PushPull, nowMs: number, part = list.nodes): { effects: SwimEffect[]; refused?: string } {
     const atMs = this.#advance(nowMs)
@@ -209,9 +219,10 @@ export class Swim {
   }
 
   /**
-   * Announces new metadata. The effect `announced` follows, with `updateNumber`.
+   * Announces new metadata. When that is done, an `announced` effect with `updateNumber` is emitted.
    * @param meta at most 512 bytes
-   * @param directTo members that get the metadata directly, because gossip can take seconds
+   * @param directTo the names of members to send the metadata to directly, because gossip can take
+   *   seconds
    */
   updateMeta(
     meta: Uint8Array,
@@ -220,7 +231,8 @@ export class Swim {
     nowMs: number,
   ): SwimEffect[] {
     const atMs = this.#advance(nowMs)
-    // The alive message with the new metadata would undo the leave.
+    // Don't announce metadata while leaving, because the alive message that carries it would undo the
+    // leave.
     if (this.#membership.isLeaving) return [{ kind: 'announced', updateNumber }]
     this.#membership.setMeta(meta)
     const isAlone = this.#isAlone()
@@ -237,7 +249,7 @@ export class Swim {
   }
 
   /**
-   * Pings a failed member, and joins it with a push/pull if it answers. The ping comes first, because
+   * Pings a failed member, and joins it with a push/pull if it responds. The ping comes first because
    * it is cheaper than a push/pull.
    */
   pingFailedMember(node: string, to: Address, nowMs: number): SwimEffect[] {
@@ -257,7 +269,7 @@ export class Swim {
   }
 
   /**
-   * Gossips that this node leaves, and then emits the effect `left`. The node still answers
+   * Gossips that this node is leaving, and then emits the `left` effect. The node keeps responding to
    * pings until it stops, but no longer refutes suspicions.
    */
   leave(nowMs: number): SwimEffect[] {
@@ -289,7 +301,10 @@ export class Swim {
     return effects
   }
 
-  /** Returns the time by the clock of `Swim`, which leaves out suspensions of the process. */
+  /**
+   * Advances the internal clock to `nowMs` and returns its time, which excludes the periods in which
+   * the process was suspended.
+   */
   #advance(nowMs: number): number {
     const dueMs = this.nextTickMs()
     if (dueMs !== undefined && nowMs - dueMs > SUSPENDED_MS_MIN) {
@@ -349,17 +364,17 @@ export class Swim {
   }
 
   /**
-   * Tells a member that this node lists it as left, so that the member refutes this. The member has
-   * probably restarted with a lower incarnation. Until it refutes, its alive messages look old. Go's
-   * memberlist instead waits up to a minute for the member's next push/pull.
+   * Sends a member its own leave message, to prompt it to refute the message. The member has probably
+   * restarted with a lower incarnation, so its alive messages are ignored as stale until it refutes.
+   * Go's memberlist instead waits up to a minute for the member's next push/pull.
    */
   #askToRefute(member: Member): void {
     this.#sender.sendWithoutGossip(member, [leaveMessage(member)])
   }
 
   /**
-   * Starts a push/pull with an unknown peer that has pinged this node. This happens after a restart,
-   * when this node has forgotten the members.
+   * Starts a push/pull with an unknown peer that pinged this node. This happens after this node has
+   * restarted and forgotten the other members.
    */
   #askForMembers(node: string, peer: Address, atMs: number): void {
     const isTooSoon = atMs - this.#askedForMembersAtMs < ASK_INTERVAL_MS_MIN
@@ -383,7 +398,10 @@ export class Swim {
     this.#repeat(this.#firstDueMs(pushPullIntervalMs), pushPullMs, () => this.#pushPull())
   }
 
-  /** Returns a random first time for a timer, so that not all nodes send at the same time. */
+  /**
+   * Returns a random time for the first run of a periodic timer, so that the nodes don't all send at
+   * the same time.
+   */
   #firstDueMs(intervalMs: number): number {
     return this.#atMs + intervalMs * (1 + this.#random.float())
   }
@@ -396,7 +414,8 @@ export class Swim {
   }
 
   /**
-   * Sets the gossip timer if there is something to send. So an idle agent does not wake up.
+   * Sets the gossip timer, but only if there is something to send, so that an idle agent doesn't wake
+   * up.
    */
   #setGossipTimer(): void {
     const isIdle = this.#context.queue.size === 0 && this.#delegate.queued() === 0
@@ -412,9 +431,9 @@ export class Swim {
   }
 
   /**
-   * Gossips to random members. Recently dead members are included, so that they can refute their death.
-   * Alive members come first, because each message is sent only a few times, and dead members do not
-   * pass it on.
+   * Gossips to random members. Members that died recently are included, so that they can refute their
+   * death. Alive members are served first, because each message is only sent a few times and dead
+   * members don't pass it on.
    */
   #gossip(atMs: number): void {
     const { gossipNodes, gossipToTheDeadMs } = this.#config
@@ -436,15 +455,18 @@ export class Swim {
 }
 
 /**
- * Returns where to send the reply to a ping. Prefers the address in the message, because NAT can have
- * changed `from`.
+ * Returns the address to which a ping's ack should be sent. The address in the message is preferred,
+ * because NAT may have rewritten `from`.
  */
 function replyAddress({ sourceAddr, sourcePort = 0 }: PingSource, from: Address): Address {
   const ip = sourceAddr === undefined ? undefined : ipFromBytes(sourceAddr)
   return ip !== undefined && sourcePort > 0 ? { ip, port: sourcePort } : from
 }
 
-/** The factor for the push/pull interval: 1 up to 32 members, 2 up to 64, 3 up to 128. */
+/**
+ * Returns the factor by which the push/pull interval grows with the cluster: 1 for up to 32 members, 2
+ * for up to 64, 3 for up to 128, and so on.
+ */
 export function pushPullScale(members: number): number {
   return members <= 32 ? 1 : Math.ceil(Math.log2(members) - 5) + 1
 }

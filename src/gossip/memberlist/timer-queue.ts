@@ -1,13 +1,14 @@
 export interface QueuedTimer {
   readonly dueMs: number
-  /** Timers are numbered in the order in which they are set. */
+  /** A sequence number that records the order in which the timers were set. */
   readonly number: number
-  /** Undefined if the timer was cancelled. */
+  /** The timer's callback, or undefined if the timer was canceled. */
   run: ((nowMs: number) => void) | undefined
 }
 
 /**
- * Timers in a binary heap. Timers with equal times run in the order in which they were set.
+ * A priority queue of timers, implemented as a binary heap. Timers that are due at the same time run in
+ * the order in which they were set.
  */
 export class TimerQueue {
   readonly #heap: QueuedTimer[] = []
@@ -27,7 +28,7 @@ export class TimerQueue {
     return timer
   }
 
-  /** Changes nothing if the timer has already run or was cancelled. */
+  /** Cancels a timer. Does nothing if the timer has already run or was canceled. */
   cancel(timer: QueuedTimer | undefined): void {
     if (timer !== undefined) timer.run = undefined
   }
@@ -47,7 +48,7 @@ export class TimerQueue {
     const first = heap[0]
     const last = heap.pop()
     if (last === undefined || last === first) return first
-    // The last timer fills the gap at the top, and moves down to its place.
+    // Move the heap's last timer to the root, and sift it down to its correct position.
     let index = 0
     for (;;) {
       let childIndex = 2 * index + 1

@@ -87,8 +87,11 @@ test('a packet takes the messages that were sent least often, then the longest t
   ] as const)
     queue.add({ message: bytes(length, mark) })
   const marks = () => queue.fill(2, 120, 9).map(message => message[0])
-  expect(marks()).toEqual([4, 1]) // 102 of 120, then only the small one fits
-  expect(marks()).toEqual([3, 2, 1]) // the unsent pair first; of those sent once the large one no longer fits
+  // The largest message takes 102 of the 120 bytes, so only the smallest one fits after it.
+  expect(marks()).toEqual([4, 1])
+  // The two unsent messages come first. Of the messages that were already sent once, only the small one
+  // still fits.
+  expect(marks()).toEqual([3, 2, 1])
 })
 
 test('a packet takes each message once, and a message is done after its last transmission', () => {

@@ -1,23 +1,25 @@
 /**
- * The maximum number of stored senders. It limits the memory, because senders can forge their
- * addresses.
+ * The maximum number of senders to track. Without a limit, forged sender addresses could use up memory.
  */
 const SENDERS_MAX = 64
-/** A sender is stored for this time after its last packet, and reported once in this time. */
+/**
+ * How long a sender is remembered after its last packet. Each sender is reported at most once in this
+ * period.
+ */
 const WINDOW_MS = 10 * 60_000
 
 /**
- * Tracks the senders that encrypt with an unknown key. Either the sender or this node has missed a key
- * rotation.
+ * Tracks the addresses that send packets encrypted with an unknown key. That happens if either the
+ * sender or this node missed a key rotation.
  */
 export class UnknownKeySenders {
   readonly #senders = new Map<string, { lastAtMs: number; reportedAtMs: number; wasAsked: boolean }>()
 
   /**
-   * Records that `ip` has used an unknown key.
-   * @param wasAsked true if this node has opened the connection to `ip`. The list has extra room for
-   *   such senders, so that they still fit when forged addresses have filled it
-   * @returns true if the sender must be reported now
+   * Records that `ip` used an unknown key.
+   * @param wasAsked true if this node opened the connection to `ip`. Extra room is reserved for such
+   *   senders, so that forged addresses can't crowd them out.
+   * @returns true if the sender should be reported now
    */
   add(ip: string, nowMs: number, wasAsked = false): boolean {
     this.#expire(nowMs)

@@ -2,16 +2,17 @@ import type { Member } from './member.ts'
 import { MEMBER_STATES, type PushPullNode, type Versions } from './wire/messages.ts'
 
 /**
- * Checks whether the members of both lists can be in one cluster. Each member must use
- * versions that every alive member understands. Ignores members without versions. (In Go's
- * memberlist, one such member prevents every join.)
- * @returns an error about the first incompatible member; undefined if all are compatible
+ * Checks whether the members of both lists can form one cluster, which requires that each member uses
+ * protocol versions that every alive member understands. Members without versions are ignored, whereas
+ * in Go's memberlist a single such member prevents every join.
+ * @returns a message that describes the first incompatible member, or undefined if all are compatible
  */
 export function incompatibilityError(
   remote: readonly PushPullNode[],
   local: () => Iterable<Member>,
 ): string | undefined {
-  // Versions that every alive member understands: `p` of memberlist, `d` of the delegate.
+  // The version ranges that every alive member understands. `p` stands for memberlist's protocol, and
+  // `d` for the delegate's (Serf's).
   let [pMin, pMax, dMin, dMax] = [0, 255, 0, 255]
   const narrow = ([pLowest, pHighest, , dLowest, dHighest]: Versions) => {
     pMin = Math.max(pMin, pLowest)

@@ -2,9 +2,9 @@ import type { Clock, Timer } from '../../base/tools/index.ts'
 import type { MemberEvent, MemberEventKind, SerfEvent, UserEvent } from './events.ts'
 import type { SerfMember } from './member.ts'
 
-/** A batch is delivered at the latest this long after its first event, as in Serf. */
+/** The longest time between a batch's first event and its delivery, as in Serf. */
 const BATCH_MS_MAX = 3000
-/** A batch is delivered earlier if no event arrives for this long. */
+/** A batch is delivered before `BATCH_MS_MAX` if no new event arrives for this long. */
 const IDLE_MS = 1000
 
 interface CoalescingListener {
@@ -13,10 +13,11 @@ interface CoalescingListener {
 }
 
 /**
- * Returns a listener that hands events to `listener` in batches, as Serf's agent does. A batch has the
- * latest event of each member and the newest user event of each name. Other events do not wait.
- * @param options.keepsAll if true, all member events are delivered in their order. If false, a member
- *   that fails and returns within a second is not reported, as in Serf (serf#393, #465)
+ * Returns a listener that passes events on to `listener` in batches, as Serf's agent does. A batch
+ * contains the latest event for each member, and the newest coalescable user event of each name. All
+ * other events are passed on immediately.
+ * @param options.keepsAll if true, all member events are delivered in order. If false, a member that
+ *   fails and recovers within a second isn't reported, as in Serf (serf#393, #465).
  */
 export function coalesceEvents(
   listener: (event: SerfEvent) => void,
@@ -48,7 +49,10 @@ interface EventBuffer<T> {
   takeAll(): T[]
 }
 
-/** Collects events, and delivers them when one of the two time limits is reached. */
+/**
+ * Collects events, and delivers them `BATCH_MS_MAX` after the first event or `IDLE_MS` after the latest
+ * event, whichever comes first.
+ */
 class Batcher<T extends SerfEvent> {
   readonly #buffer: EventBuffer<T>
   readonly #listener: (event: T) => void
@@ -107,7 +111,10 @@ class LatestMemberEvents implements EventBuffer<MemberEvent> {
  * `member-leave`.
  */
 class AllMemberEvents implements EventBuffer<MemberEvent> {
-  /** Successive events of one kind are combined, unless they are about the same member. */
+  /**
+   * The buffered events. Consecutive events of the same kind are combined, unless they are about the
+   * same member.
+   */
   #events: { readonly kind: MemberEventKind; readonly members: Map<string, SerfMember> }[] = []
 
   add(event: MemberEvent): void {
@@ -127,8 +134,8 @@ class AllMemberEvents implements EventBuffer<MemberEvent> {
   }
 
   /**
-   * Drops the member's last event if it is `member-failed`. A leaving member can look failed until its
-   * leave message arrives.
+   * Drops the member's latest buffered event if it is `member-failed`, because a member that is leaving
+   * can appear to have failed until its leave message arrives.
    */
   #dropFailure(name: string): void {
     const latest = this.#events.findLast(({ members }) => members.has(name))

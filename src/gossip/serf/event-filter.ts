@@ -1,7 +1,10 @@
 import { MusterError } from '../../base/tools/index.ts'
 import { type ConflictLostEvent, MEMBER_EVENT_KINDS, type SerfEvent } from './events.ts'
 
-/** The events for event handlers and RPC streams. Only the agent gets `conflict-lost`. */
+/**
+ * The events that event handlers and RPC streams can receive. `conflict-lost` is excluded because only
+ * the agent itself handles it.
+ */
 export type HandledEvent = Exclude<SerfEvent, ConflictLostEvent>
 
 /** One filter of a handler or stream: `*`, a kind of event, `user:NAME` or `query:NAME`. */
@@ -11,7 +14,7 @@ export interface EventFilter {
   readonly name: string
 }
 
-/** A filter has an unknown kind of event, so the whole list of filters is refused. */
+/** Thrown if a filter names an unknown kind of event. The whole list of filters is then refused. */
 export class EventFilterError extends MusterError {
   readonly code = 'SERF_EVENT_FILTER'
   readonly filter: EventFilter
@@ -26,8 +29,9 @@ export class EventFilterError extends MusterError {
 const KINDS: readonly string[] = [...MEMBER_EVENT_KINDS, 'user', 'query']
 
 /**
- * Parses filters such as `member-join,user:deploy`. An empty text means `*` (serf-rpc §4.7).
- * @throws EventFilterError if a kind is unknown, is empty or contains a space
+ * Parses a list of filters such as `member-join,user:deploy`. An empty string means `*` (serf-rpc
+ * §4.7).
+ * @throws EventFilterError if an event kind is unknown, is empty or contains a space
  */
 export function parseEventFilters(text: string): EventFilter[] {
   return (text === '' ? '*' : text).split(',').map(parseFilter)

@@ -13,8 +13,8 @@ export const MEMBER_EVENT_KINDS = [
 export type MemberEventKind = (typeof MEMBER_EVENT_KINDS)[number]
 
 /**
- * An event about one member. A coalesced event can list several members that have changed in the same
- * way.
+ * An event about one or more members. Only coalesced events list several members, which all changed in
+ * the same way.
  */
 export interface MemberEvent {
   readonly kind: MemberEventKind
@@ -36,19 +36,24 @@ export interface QueryEvent {
   readonly payload: Uint8Array
   readonly ltime: LTime
   readonly id: number
-  /** The name of the node that has sent the query. Empty if unknown. */
+  /** The name of the node that sent the query, or an empty string if it is unknown. */
   readonly sourceNode: string
   /** The time, by `clock.nowMs()`, at which the sender stops accepting responses. */
   readonly deadlineMs: number
   /**
-   * Sends this node's response to the query. A node can respond once, before the deadline.
-   * @throws ResponseRefusedError; MessageTooLargeError, after which a smaller response is
-   * accepted
+   * Sends this node's response to the query. A node can only respond once, and only before the
+   * deadline.
+   * @throws ResponseRefusedError if this node already responded or the deadline has passed
+   * @throws MessageTooLargeError if the payload is too large, in which case the caller can try a
+   *   smaller one
    */
   respond(payload: Uint8Array): Promise<void>
 }
 
-/** The members have voted that another node keeps our name. This agent is silent while that node answers. */
+/**
+ * This node lost a name conflict: the members voted for another node with the same name. This node
+ * stops gossiping for as long as the other node responds.
+ */
 export interface ConflictLostEvent {
   readonly kind: 'conflict-lost'
   readonly name: string

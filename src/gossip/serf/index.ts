@@ -1,8 +1,8 @@
 /**
- * Serf's protocol for members, tags, events and queries. Real Serf agents can be in the same
- * cluster. `core` is the protocol without I/O, `keys` rotates encryption keys, `snapshot`
- * saves the known peers, and `drivers` runs these parts. `rpc` has the server and the client
- * of Serf's RPC. In comments, "serf-rpc" is docs/internals/wire/serf-rpc.md.
+ * Implements Serf's protocol for members, tags, events and queries, so that real Serf agents can be in
+ * the same cluster. `core` is the protocol without I/O, `keys` rotates encryption keys, `snapshot`
+ * saves the known peers, and `drivers` runs these components. `rpc` contains the server and the client
+ * of Serf's RPC protocol. In comments, "serf-rpc" refers to docs/internals/wire/serf-rpc.md.
  */
 export {
   connectRpc,

@@ -3,7 +3,7 @@ import { isPlausibleTime } from '../../base/tools/index.ts'
 /** A Lamport time (Lamport 1978). */
 export type LTime = number
 
-/** A Lamport clock. Serf has one each for member changes, user events and queries. */
+/** A Lamport clock. Serf has three of them: for member changes, for user events and for queries. */
 export class LamportClock {
   readonly #wallMs: () => number
   #time: LTime = 1
@@ -21,9 +21,9 @@ export class LamportClock {
   }
 
   /**
-   * Moves the clock past `seen`, the time of a message from another node.
-   * @returns false if no honest cluster can have counted so far, even with one step each millisecond. Then
-   *   the clock is unchanged, and the message must be ignored
+   * Advances the clock past `seen`, the Lamport time of a message from another node.
+   * @returns false if `seen` is higher than an honest cluster could have counted, even at one step per
+   *   millisecond. The clock is then unchanged, and the caller must ignore the message.
    */
   witness(seen: LTime): boolean {
     if (seen < this.#time) return true

@@ -23,8 +23,8 @@ export interface SerfMember {
   readonly protocolMax: number
   readonly protocolCur: number
   /**
-   * The versions of Serf's protocol that the member supports, and the one in use. memberlist calls it
-   * the delegate protocol.
+   * The range of Serf protocol versions that the member supports, and the version in use. memberlist
+   * calls this the delegate protocol.
    */
   readonly delegateMin: number
   readonly delegateMax: number
@@ -38,6 +38,8 @@ export interface SerfMember {
   readonly goneAtMs: number
   /** How often the member has failed recently. Undefined unless it has failed at least twice. */
   readonly flaps?: number | undefined
-  /** True if a flapping member is back, but still has the status `failed` for some time. */
+  /**
+   * True if the member has recovered, but keeps the status `failed` for a while because it is flapping.
+   */
   readonly isHeld?: boolean | undefined
 }

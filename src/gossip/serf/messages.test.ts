@@ -41,7 +41,7 @@ for (const vector of vectors.filter(v => v.decoded.messageType !== undefined)) {
   })
 }
 
-/** A message in the form that the recording has. */
+/** Converts a message to the format that the recorded test vectors use. */
 function written(message: SerfMessage): unknown {
   switch (message.type) {
     case 'join':

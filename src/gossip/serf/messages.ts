@@ -1,7 +1,8 @@
 import { CodecError, concat, decodeMsgpack, encodeMsgpack, wire } from '../../base/codec/index.ts'
 
 /**
- * Longest timeout of a query: 2^53 − 1 ns, or 104 days. A longer timeout is reduced to this.
+ * The longest timeout that a query can have: 2^53 − 1 ns, or 104 days. Longer timeouts are capped at
+ * this value.
  */
 export const TIMEOUT_NS_MAX = Number.MAX_SAFE_INTEGER
 /**
@@ -11,12 +12,15 @@ export const TIMEOUT_NS_MAX = Number.MAX_SAFE_INTEGER
 export const QueryFlag = { ack: 1, noBroadcast: 2 } as const
 
 const { bool, bytes, cappedUint, emptyAsNil, list, map, optional, record, text, uint } = wire
-/** Go has 64 bits. A time that is reduced here is far too high for `LamportClock.witness`. */
+/**
+ * Go's Lamport times have 64 bits, so larger values are capped at the largest safe integer. That is
+ * harmless, because `LamportClock.witness` refuses such high times anyway.
+ */
 const lamportTime = cappedUint(Number.MAX_SAFE_INTEGER)
 const [uint8, uint16, uint32] = [uint(0xff), uint(0xffff), uint(0xffff_ffff)]
 const payload = emptyAsNil(bytes)
 
-/** A msgpack map that is a plain object in JavaScript. */
+/** Returns the wire type of a msgpack map that is represented as a plain object in JavaScript. */
 export function dictionary<T>(item: wire.WireType<T>): wire.WireType<Readonly<Record<string, T>>> {
   const type = map(item)
   return {
@@ -25,7 +29,10 @@ export function dictionary<T>(item: wire.WireType<T>): wire.WireType<Readonly<Re
   }
 }
 
-/** Returns the wire type of a member. The status is a number in gossip, and a name in RPC. */
+/**
+ * Returns the wire type of a member. The wire type of the status is a parameter, because the status is
+ * a number in gossip messages but a name in RPC messages.
+ */
 export function memberRecord<Status>(status: wire.WireType<Status>) {
   return record({
     name: ['Name', text],
@@ -44,7 +51,8 @@ export function memberRecord<Status>(status: wire.WireType<Status>) {
 const conflictMember = memberRecord(uint8)
 
 /**
- * User events grouped by Lamport time. A group's index is its time modulo the list's length.
+ * The wire type of the recent user events, which are grouped by Lamport time. The list is a ring
+ * buffer: a group's index is its Lamport time modulo the list's length.
  */
 const recentEvents = list(
   optional(
@@ -56,13 +64,13 @@ const recentEvents = list(
 )
 
 /**
- * The wire types of Serf's messages. The order is fixed, because the first byte of a message is its
- * index here.
+ * The wire types of Serf's messages. Don't reorder them, because the first byte of a message is its
+ * type's position in this object.
  */
 const MESSAGES = {
   /**
-   * The member `node` leaves, or is forced to leave. With `prune`, the receivers also delete it from
-   * their member lists.
+   * Announces that the member `node` is leaving, either voluntarily or by force. If `prune` is set, the
+   * receivers also delete the member from their member lists.
    */
   leave: record({ ltime: ['LTime', lamportTime], node: ['Node', text], prune: ['Prune', bool] }),
   join: record({ ltime: ['LTime', lamportTime], node: ['Node', text] }),
@@ -94,7 +102,7 @@ const MESSAGES = {
     filters: ['Filters', emptyAsNil(list(bytes))],
     flags: ['Flags', uint32],
     relayFactor: ['RelayFactor', uint8],
-    /** A member can respond for this long after it has received the query. */
+    /** How long a member has to respond, counted from when it receives the query. */
     timeoutNs: ['Timeout', cappedUint(TIMEOUT_NS_MAX)],
     name: ['Name', text],
     payload: ['Payload', payload],
@@ -108,8 +116,8 @@ const MESSAGES = {
     payload: ['Payload', payload],
   }),
   /**
-   * A vote when two nodes have the same name. `member` is the node that the voter knows by
-   * this name, if any.
+   * A vote in a conflict between two nodes with the same name. `member` is the node that the voter
+   * knows under that name, if any.
    */
   conflictResponse: {
     encode: ({ member }) => optional(conflictMember).encode(member),
@@ -119,7 +127,7 @@ const MESSAGES = {
   keyResponse: record({
     result: ['Result', bool],
     message: ['Message', text],
-    /** Keys in base64, the primary key first. Only for `list-keys`. */
+    /** The keys in base64, starting with the primary key. Only set in responses to `list-keys`. */
     keys: ['Keys', optional(list(text))],
     primaryKey: ['PrimaryKey', text],
   }),
@@ -147,7 +155,7 @@ export type Relay = Messages['relay']
 export type PushPullState = Messages['pushPull']
 export type RecentEvents = wire.TypeOf<typeof recentEvents>
 
-/** Encodes a message to the same bytes as Serf 0.9. */
+/** Encodes a message, producing the same bytes as Serf 0.9. */
 export function encodeSerfMessage(message: SerfMessage): Uint8Array {
   const wireType = MESSAGES[message.type] as wire.WireType<unknown>
   const body = encodeMsgpack(wireType.encode(message), 'old', MESSAGE_TYPES.indexOf(message.type))
@@ -155,8 +163,8 @@ export function encodeSerfMessage(message: SerfMessage): Uint8Array {
 }
 
 /**
- * Decodes a message. In a relay message, the bytes after the fields are `inner`. In other
- * messages, they are ignored.
+ * Decodes a Serf message. Any bytes after the msgpack fields become `inner` in a relay message, and are
+ * ignored in all other messages.
  * @throws CodecError if the type is unknown or the content is malformed
  */
 export function decodeSerfMessage(encoded: Uint8Array): SerfMessage {

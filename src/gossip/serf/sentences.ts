@@ -1,4 +1,4 @@
-/** The alerts of gossip, with their titles and sentences. */
+/** Defines the alerts about gossip, including their summaries, descriptions and advice. */
 import { type AlertTypes, ifKnown, say } from '../../base/tools/index.ts'
 import type { SerfAlert } from './index.ts'
 

@@ -2,8 +2,8 @@
 
 export type SerfAlert =
   /**
-   * The members have voted that the node at `rival` keeps this node's name. This node has
-   * stopped gossiping.
+   * This node lost a name conflict and has stopped gossiping. The members voted that the node at
+   * `rival` keeps the name.
    */
   | { readonly code: 'name-clash'; readonly name: string; readonly rival?: string | undefined }
   /**
@@ -15,7 +15,10 @@ export type SerfAlert =
       readonly address: string
       readonly rival: string
     }
-  /** A member has a Lamport clock that no honest cluster reaches. Stock Serf takes any time, and keeps it. */
+  /**
+   * A member's Lamport clock is so high that no honest cluster could have reached it. Stock Serf agents
+   * accept any Lamport time, and keep it.
+   */
   | { readonly code: 'clock-poisoned'; readonly member: string }
   /** A node encrypts its messages with a key that this node does not have. */
   | { readonly code: 'key-mismatch'; readonly ip: string; readonly member: string | undefined }
@@ -28,12 +31,15 @@ export type SerfAlert =
 export type SerfState = 'alive' | 'leaving' | 'left' | 'shutdown'
 
 export interface DirectOptions {
-  /** Members that get the message directly, within one round trip. Gossip takes longer. */
+  /**
+   * The names of members to send the message to directly. They get it within one round trip, which is
+   * faster than gossip.
+   */
   readonly directTo?: readonly string[]
 }
 
 export interface JoinOptions {
-  /** Do not deliver user events from before the join. */
+  /** If true, user events that were sent before the join aren't delivered. */
   readonly ignoreOldEvents?: boolean
   readonly signal?: AbortSignal
 }
@@ -48,12 +54,16 @@ export interface QueryParams extends DirectOptions {
   /** How many other members should relay each response, 0 to 255. Default 0. */
   readonly relayFactor?: number
   /**
-   * How long to wait for responses. If undefined or 0: gossip interval × 16 × ceil(log10(members + 1)).
+   * How long to wait for responses. If this is undefined or 0, the timeout is the gossip interval × 16
+   * × ceil(log10(members + 1)).
    */
   readonly timeoutMs?: number
 }
 
-/** Only members that match both filters answer. An absent filter matches all members. */
+/**
+ * Selects the members that should respond to a query. A member must match both filters, and an omitted
+ * filter matches every member.
+ */
 export interface QueryFilters {
   readonly nodes?: readonly string[]
   /** Maps tag names to unanchored RE2 expressions. A missing tag counts as empty. */

@@ -20,8 +20,8 @@ export class TagsTooLargeError extends MusterError {
 }
 
 /**
- * The first byte of encoded tags. If a member's Meta starts with another byte, all of Meta is the value
- * of the tag `role`, as in Serf before protocol 3.
+ * The first byte of encoded tags. If a member's Meta field starts with any other byte, the whole field
+ * is the value of the `role` tag, as in Serf before protocol version 3.
  */
 const TAGS_MAGIC = 0xff
 
@@ -33,14 +33,20 @@ export function tagValue(tags: Tags, name: string): string {
   return Object.hasOwn(tags, name) ? (tags[name] ?? '') : ''
 }
 
-/** @throws TagsTooLargeError above 512 bytes */
+/**
+ * Encodes tags for memberlist's Meta field.
+ * @throws TagsTooLargeError if the result is longer than 512 bytes
+ */
 export function encodeTags(tags: Tags): Uint8Array {
   const meta = toMeta(tags)
   if (meta.length > TAGS_BYTES_MAX) throw new TagsTooLargeError(meta.length)
   return meta
 }
 
-/** Returns the length of the encoded tags, also if it is above the limit. */
+/**
+ * Returns the size of the encoded tags in bytes. Unlike `encodeTags`, it doesn't throw if they exceed
+ * the limit.
+ */
 export function tagsBytesOf(tags: Tags): number {
   return toMeta(tags).length
 }
@@ -50,8 +56,9 @@ function toMeta(tags: Tags): Uint8Array {
 }
 
 /**
- * Decodes the tags in a member's Meta. If Meta is malformed, returns no tags at all. Serf keeps the
- * tags that come before the error, but an incomplete set of tags could describe a wrong endpoint.
+ * Decodes the tags in a member's Meta field. If the field is malformed, the result has no tags at all.
+ * Serf keeps the tags that precede the error, but an incomplete set of tags could describe the wrong
+ * endpoint.
  */
 export function decodeTags(meta: Uint8Array): { readonly tags: Tags; readonly isValid: boolean } {
   if (meta[0] !== TAGS_MAGIC) return { tags: { role: Buffer.from(meta).toString() }, isValid: true }

@@ -11,8 +11,8 @@ import {
 import { StartError, TargetError } from './errors.ts'
 
 /**
- * Returns the address that this node announces: `advertise` if it is set, otherwise `bind`, or
- * a private address of the host if `bind` is a wildcard.
+ * Returns the address that this node advertises to other members. That is `advertise` if it is set, and
+ * `bind` otherwise. If `bind` is a wildcard, one of the host's private addresses is used instead.
  * @throws StartError if a private address is needed, but the host has none
  */
 export function advertisedAddress(bind: Address, advertise: Address | undefined, boundPort: number) {
@@ -20,15 +20,18 @@ export function advertisedAddress(bind: Address, advertise: Address | undefined,
   const ip = advertise?.ip ?? (isWildcard ? privateAddress() : bind.ip)
   const port = advertise === undefined || advertise.port === 0 ? boundPort : advertise.port
   const bytes = ip === undefined ? undefined : ipToBytes(ip)
-  // `::ffff:10.0.0.1` becomes 4 bytes, because peers treat the 16-byte form as another
-  // address.
+  // Reduce an address such as `::ffff:10.0.0.1` to 4 bytes, because peers would treat the 16-byte form
+  // as a different address.
   const addr = bytes === undefined ? undefined : ipToBytes(ipFromBytes(bytes) ?? '')
   if (addr === undefined)
     throw new StartError('this host has no private IPv4 address to announce; set the advertise address')
   return { addr, port }
 }
 
-/** Resolves a join target, `[name/]host[:port]`. @throws TargetError if that is impossible */
+/**
+ * Resolves a join target of the form `[name/]host[:port]` to its IP addresses.
+ * @throws TargetError if the target is malformed, or its host name can't be resolved
+ */
 export async function resolveTarget(
   target: string,
   defaultPort: number,
@@ -52,6 +55,7 @@ export async function resolveTarget(
 function privateAddress(): string | undefined {
   const own = Object.values(networkInterfaces()).flatMap(addresses => addresses ?? [])
   const usable = own.filter(({ address, internal }) => !internal && isPrivate(address))
-  // An address without a subnet may be a shared one, which moves between hosts.
+  // Prefer an address with a subnet, because a /32 address may be a virtual IP that moves between
+  // hosts.
   return (usable.find(({ cidr }) => !cidr?.endsWith('/32')) ?? usable[0])?.address
 }

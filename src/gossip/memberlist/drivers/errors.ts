@@ -1,11 +1,11 @@
 import { MusterError } from '../../../base/tools/index.ts'
 
-/** The node could not start. No socket is left open. */
+/** Thrown if the node couldn't start. No socket is left open. */
 export class StartError extends MusterError {
   readonly code = 'MEMBERLIST_START'
 }
 
-/** A message over TCP got no valid response. This node has changed nothing. */
+/** Thrown if a message that was sent over TCP got no valid response. This node's state is unchanged. */
 export class ExchangeError extends MusterError {
   readonly code = 'MEMBERLIST_EXCHANGE'
 }
@@ -15,7 +15,10 @@ export class TargetError extends MusterError {
   readonly code = 'MEMBERLIST_TARGET'
 }
 
-/** Gossiping a change took too long or was stopped. This node has applied the change. */
+/**
+ * Thrown if gossiping a change timed out or was stopped. The change has still been applied on this
+ * node.
+ */
 export class MemberlistTimeoutError extends MusterError {
   readonly code = 'MEMBERLIST_BROADCAST_TIMEOUT'
 }

@@ -62,14 +62,14 @@ export async function exchange(
 }
 
 /**
- * The time limit for `askForMembers`. It allows for one lost SYN (1 s), and is short enough for a
- * person who waits.
+ * The timeout for `askForMembers`. It is long enough to survive one lost SYN (1 s), and short enough
+ * for a person to wait for.
  */
 const ASK_MS_MAX = 3_000
 
 /**
- * Asks a member for the list of all members, without joining.
- * @returns undefined if the two nodes have different keys, or if only one of them has a key
+ * Asks a member for its list of all members, without joining the cluster.
+ * @returns undefined if the two nodes have different encryption keys, or if only one of them has a key
  * @throws ExchangeError if there is no response
  */
 export async function askForMembers(
@@ -77,7 +77,7 @@ export async function askForMembers(
   config: Omit<StreamConfig, 'compress'>,
 ): Promise<readonly PushPullNode[] | undefined> {
   const question = { type: 'pushPull', join: false, nodes: [], userState: new Uint8Array(0) } as const
-  const { signal } = new AbortController() // nobody aborts it
+  const { signal } = new AbortController() // never aborted
   try {
     const response = await exchange(peer, question, ASK_MS_MAX, { ...config, compress: true }, signal)
     return response.type === 'pushPull' ? response.nodes : undefined

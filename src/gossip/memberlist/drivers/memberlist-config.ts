@@ -8,7 +8,7 @@ import { ENCRYPTION_OVERHEAD_BYTES } from '../wire/encryption.ts'
 import { advertisedAddress } from './addresses.ts'
 
 export interface MemberlistConfig {
-  /** Unique in the cluster. */
+  /** This node's name, which must be unique in the cluster. */
   readonly name: string
   /** The address to listen on. Serf's default is 0.0.0.0:7946. Port 0 takes any free port. */
   readonly bind: Address
@@ -20,22 +20,22 @@ export interface MemberlistConfig {
   /** This node's metadata, in which Serf stores the tags. At most 512 bytes. */
   readonly meta: Uint8Array
   /**
-   * Six protocol versions: the minimum, maximum and current version of memberlist, then the same three
-   * of Serf. For example: 1, 5, 2, 2, 5, 5.
+   * Six protocol version numbers: memberlist's minimum, maximum and current version, followed by Serf's
+   * minimum, maximum and current version. For example: 1, 5, 2, 2, 5, 5.
    */
   readonly versions: Versions
   readonly keyring?: Keyring | undefined
   /**
-   * Whether to compress messages. Default true, as in Serf. Members with different values still
-   * understand each other.
+   * Whether to compress outgoing messages. Defaults to true, as in Serf. Members can communicate even
+   * if they differ in this setting.
    */
   readonly compress?: boolean | undefined
   readonly overrides?: Partial<Timing> | undefined
 }
 
 /**
- * The callbacks of Serf, which is the layer above memberlist. They are called in the order of the
- * events, and must not throw.
+ * The callbacks through which memberlist notifies Serf, the layer above it. They are called in the
+ * order in which the events occurred, and must not throw.
  */
 export interface MemberlistDelegate extends Delegate {
   userMessage(body: Uint8Array): void
@@ -50,14 +50,17 @@ export interface MemberlistDeps extends Deps {
 }
 
 export interface JoinResult {
-  /** Number of addresses that answered and whose member list was accepted. */
+  /** The number of addresses that responded with a member list that was accepted. */
   readonly contacted: number
-  /** The addresses that answered and whose member list was accepted. */
+  /** The addresses that responded with a member list that was accepted. */
   readonly answered: readonly Address[]
   readonly errors: readonly { readonly address: string; readonly error: Error }[]
 }
 
-/** @throws StartError if there is no address to announce */
+/**
+ * Builds the protocol's configuration from the timing profile, its overrides and this node's identity.
+ * @throws StartError if there is no address to advertise
+ */
 export function swimConfigOf(config: MemberlistConfig, boundPort: number): SwimConfig {
   return {
     ...PROFILES[config.profile],

@@ -84,7 +84,7 @@ test('a member that is told of new metadata directly has it within a round trip,
   await b.join([addressOf(a)])
   const done = expect(
     b.updateMeta(Uint8Array.of(0xff, 0x80, 1), { directTo: ['a'], timeoutMs: 50 }),
-  ).rejects.toMatchObject({ code: 'MEMBERLIST_BROADCAST_TIMEOUT' }) // there is no gossip in this test
+  ).rejects.toMatchObject({ code: 'MEMBERLIST_BROADCAST_TIMEOUT' }) // The broadcast times out, because this test disables gossip.
   expect([...(await arrived.promise)]).toEqual([0xff, 0x80, 1])
   await done
 })
@@ -176,7 +176,8 @@ test.runIf(isSerfHere || process.env.CI === 'true')(
       await expect.poll(namesInList, { timeout: 20_000 }).toEqual(['muster-a', 'serf-a'])
       expect(members(rpc)).toMatch(/muster-a\s+127\.0\.0\.1:\d+\s+alive/)
       await a.leave(5000)
-      expect(members(rpc)).toMatch(/muster-a\s+127\.0\.0\.1:\d+\s+(failed|left)/) // "failed" because no leave intent of Serf was sent before
+      // Serf may report "failed", because this node never sent Serf's leave intent.
+      expect(members(rpc)).toMatch(/muster-a\s+127\.0\.0\.1:\d+\s+(failed|left)/)
     } finally {
       agent.kill('SIGKILL')
       await exited
@@ -193,7 +194,7 @@ function hasSerf(): boolean {
     execFileSync('serf', ['version'], { stdio: 'ignore' })
     return true
   } catch {
-    return false // not installed; with CI=true the test runs anyway, and fails
+    return false // Serf isn't installed. With `CI=true`, the test runs anyway and fails.
   }
 }
 

@@ -33,28 +33,35 @@ import { type StreamResponse, StreamServer } from './stream-server.ts'
 /** Serf's default for `broadcast_timeout`. */
 const BROADCAST_TIMEOUT_MS = 5000
 /**
- * If the timer for `Swim.tick` is over 250 ms late, the process was probably suspended. The tick then
- * waits another 50 ms, so that the packets in the socket are read first.
+ * If the timer for `Swim.tick` fires more than 250 ms late, the process was probably suspended. The
+ * tick is then delayed by another 50 ms, so that the packets waiting in the socket are read first.
  */
 const LATE_TICKS = { lateAfterMs: 250, delayMs: 50 }
 const PING_TIMEOUT_MS = 2_000
 /**
- * The number of possible sequence numbers of a ping. Go reads the number as an unsigned 32-bit integer.
+ * The number of distinct sequence numbers for pings. Go's memberlist reads a sequence number as an
+ * unsigned 32-bit integer.
  */
 const PING_NUMBERS = 2 ** 32
-/** The entries of a push/pull that are merged without a pause. 2,048 took half a second. */
+/**
+ * How many members of a push/pull message are merged before yielding to the event loop. Merging 2,048
+ * members in one go took half a second.
+ */
 const MERGED_AT_ONCE = 250
 const UNKNOWN_KEY_WARNING =
   'dropped a packet: it is encrypted with a key that this node does not have. All hosts need the same `encrypt` ' +
   'in muster.yaml, or the same keyring file. Run `muster keys -list` to compare the keys. Fix the host that has the wrong key, then restart its agent'
 
 /**
- * The result of a ping over TCP. `refused` means that a host is at the address, but the port is closed,
- * or the program there uses another key.
+ * The result of a ping over TCP. `refused` means that the host is reachable, but the port is closed or
+ * the program that listens on it uses a different key.
  */
 export type PingResult = 'answered' | 'refused' | 'silent'
 
-/** Starts a node, which is alone at first. @throws StartError */
+/**
+ * Starts a memberlist node, which is the only member of its cluster until it joins others.
+ * @throws StartError if the sockets can't be opened, or there is no address to advertise
+ */
 export async function startMemberlist(
   config: MemberlistConfig,
   deps: MemberlistDeps,
@@ -84,7 +91,10 @@ export class Memberlist implements AsyncDisposable {
   readonly #streamConfig: StreamConfig
   readonly #swim: Swim
   readonly #stopping = new AbortController()
-  /** Maps the number of each pending `updateMeta` call to the function that resolves its wait. */
+  /**
+   * The pending `updateMeta` calls, by update number. Each value is the function that lets the call
+   * return.
+   */
   readonly #updateWaiters = new Map<number, () => void>()
   readonly #leaveWaiters = new Set<() => void>()
   readonly #unknownKeySenders = new UnknownKeySenders()
@@ -140,9 +150,9 @@ export class Memberlist implements AsyncDisposable {
   }
 
   /**
-   * Returns the addresses that sent packets with an unknown key in the last ten minutes. `isUntrusted`
-   * is true if the sender may be a stranger: this node has not contacted the address itself, and no
-   * suspect or dead member has this address.
+   * Returns the IP addresses that sent packets with an unknown encryption key in the last ten minutes.
+   * `isUntrusted` is true if the sender may not belong to the cluster, because this node didn't contact
+   * the address itself and no suspect or dead member has that address.
    */
   unknownKeySenders(): {
     readonly ip: string
@@ -180,10 +190,12 @@ export class Memberlist implements AsyncDisposable {
   }
 
   /**
-   * Announces new metadata, and waits until it was gossiped often enough.
+   * Announces new metadata, and waits until it has been gossiped the required number of times.
    * @param meta at most 512 bytes
-   * @param options.directTo members that get the metadata directly, within a round trip
-   * @throws MemberlistTimeoutError if the gossip takes too long. The metadata still spreads
+   * @param options.directTo the names of members to send the metadata to directly, so that they get it
+   *   within a round trip
+   * @throws MemberlistTimeoutError if gossiping takes too long. The metadata continues to spread
+   *   anyway.
    */
   async updateMeta(
     meta: Uint8Array,
@@ -203,8 +215,8 @@ export class Memberlist implements AsyncDisposable {
   }
 
   /**
-   * Sends one user message, which may get lost.
-   * @param node the receiver's name, if the receiver is a member
+   * Sends a user message once over UDP, so the message may get lost.
+   * @param node the recipient's name, if the recipient is a member
    */
   sendUser(to: Address, body: Uint8Array, node?: string): void {
     const member = node === undefined ? undefined : this.#swim.member(node)
@@ -227,21 +239,22 @@ export class Memberlist implements AsyncDisposable {
   }
 
   /**
-   * Pings a member at once. If the member has restarted and does not know this node yet, the
-   * ping makes it ask this node for the member list.
+   * Pings a member immediately. If the member has restarted and doesn't know this node yet, the ping
+   * prompts it to request this node's member list.
    */
   pingMember(node: string): void {
     this.#perform(this.#swim.pingMember(node, this.#deps.clock.nowMs()))
   }
 
-  /** Pings a failed member, and joins it again if it answers. */
+  /** Pings a failed member, and joins it again if it responds. */
   pingFailedMember(node: string, to: Address): void {
     this.#perform(this.#swim.pingFailedMember(node, to, this.#deps.clock.nowMs()))
   }
 
   /**
-   * Gossips that this node leaves. It still answers other members until `stop`.
-   * @throws MemberlistTimeoutError if the gossip takes too long
+   * Gossips that this node is leaving. The node keeps responding to other members until `stop` is
+   * called.
+   * @throws MemberlistTimeoutError if gossiping takes too long
    */
   async leave(timeoutMs: number): Promise<void> {
     const { promise, resolve } = deferred()
@@ -264,7 +277,8 @@ export class Memberlist implements AsyncDisposable {
   }
 
   /**
-   * While paused, this node is silent, as if its process were suspended. Only `ping` still works.
+   * Pauses or resumes this node. A paused node is silent, as if its process were suspended, except that
+   * calls to `ping` still work.
    */
   setPaused(isPaused: boolean): void {
     this.#isPaused = isPaused
@@ -289,7 +303,10 @@ export class Memberlist implements AsyncDisposable {
     await closeSockets(this.#sockets)
   }
 
-  /** Exchanges member lists with a peer. @param join false if both are already members */
+  /**
+   * Exchanges member lists with a peer.
+   * @param join true when joining the peer, and false for a routine exchange between existing members
+   */
   async #pushPull(peer: Address, join: boolean, node?: string): Promise<void> {
     const address = formatAddress(peer)
     const response = await this.#exchange(peer, this.#swim.createPushPull(join), this.#tcpTimeoutMs)
@@ -301,9 +318,9 @@ export class Memberlist implements AsyncDisposable {
   }
 
   /**
-   * Merges a peer's member list and Serf state. A longer list than that of a usual cluster is merged in parts,
-   * and other work goes on between them.
-   * @returns the reason if the list was refused
+   * Merges a peer's member list and Serf state. An unusually long list is merged in batches, so that
+   * other work can run in between.
+   * @returns the reason why the list was refused, or undefined if it was merged
    */
   async #merge(list: PushPull, join: boolean, peerIp: string): Promise<string | undefined> {
     const { clock, delegate } = this.#deps
@@ -425,7 +442,7 @@ export class Memberlist implements AsyncDisposable {
 
   async #pingOverTcp(to: Address, ping: Ping, timeoutMs: number): Promise<PingResult> {
     try {
-      const config = { ...this.#streamConfig, compress: false } // compressing costs more than the ping
+      const config = { ...this.#streamConfig, compress: false } // compression isn't worth the effort for a ping
       const response = await exchange(to, ping, timeoutMs, config, this.#stopping.signal)
       return response.type === 'ack' && response.seqNo === ping.seqNo ? 'answered' : 'refused'
     } catch (thrown) {

@@ -6,14 +6,20 @@ import { openPacket, type SealOptions, sealPacket } from '../wire/packet.ts'
 export interface PacketSocketConfig extends SealOptions {
   readonly handlePacket: (parts: Uint8Array[], from: Address) => void
   readonly handleInvalid: (thrown: unknown, from: Address) => void
-  /** @param node the receiver's name, if it is a known member */
+  /**
+   * Called if a packet couldn't be sent.
+   * @param node the recipient's name, if the recipient is a known member
+   */
   readonly handleSendError: (failure: unknown, node: string | undefined) => void
 }
 
 export class PacketSocket {
   readonly #socket: Socket
   readonly #config: PacketSocketConfig
-  /** A socket on `::` reaches IPv4 only by mapped addresses. */
+  /**
+   * The prefix to put before IPv4 destinations. A socket that is bound to `::` can only reach them as
+   * IPv4-mapped IPv6 addresses.
+   */
   readonly #ipv4Prefix: string
   #isStopped = false
 

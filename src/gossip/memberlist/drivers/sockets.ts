@@ -16,11 +16,15 @@ export interface GossipSockets {
  * a network partition.
  */
 const RECEIVE_BUFFER_BYTES = 2 << 20
-/** Maximum number of open TCP connections. Node.js closes further ones at once. */
+/** The maximum number of open TCP connections. Node.js closes any further connections immediately. */
 const STREAMS_MAX = 512
 const PORT_TRIES = 20
 
-/** Opens both sockets. Port 0 means any port that is free for both. @throws StartError */
+/**
+ * Opens the UDP socket and the TCP listener on the same port. Port 0 picks a port that is free for
+ * both.
+ * @throws StartError if either socket can't be bound
+ */
 export async function openSockets(bind: Address): Promise<GossipSockets> {
   for (let tries = 1; ; tries++) {
     const tcp = await listenTcp(bind)
@@ -35,8 +39,8 @@ export async function openSockets(bind: Address): Promise<GossipSockets> {
 }
 
 /**
- * Closes the UDP socket and the TCP listener. Then waits until the open TCP connections have ended. The
- * caller must end them.
+ * Closes the UDP socket and the TCP listener, and waits until all TCP connections are closed. Closing
+ * those connections is up to the caller.
  */
 export async function closeSockets({ udp, tcp }: GossipSockets): Promise<void> {
   await Promise.all([closeServer(tcp), new Promise<void>(resolve => udp.close(() => resolve()))])

@@ -5,14 +5,18 @@ import { StreamReader, StreamRefusedError } from '../wire/stream.ts'
 import { type StreamConfig, encodeStream } from './exchange.ts'
 
 /**
- * Limits the received bytes of all open connections. A list of 10,000 members has about 2 MB.
+ * The maximum number of bytes received on all open connections combined. For comparison, a list of
+ * 10,000 members takes about 2 MB.
  */
 const PENDING_BYTES_MAX = 64 << 20
 
 export interface StreamResponse {
   /** If undefined, the connection is closed without a response. */
   readonly response?: StreamMessage | undefined
-  /** Called after the response. The peer can no longer be told about an error. */
+  /**
+   * Called after the response was sent, so an error in this callback can no longer be reported to the
+   * peer.
+   */
   readonly afterResponse?: () => void
 }
 
@@ -20,7 +24,10 @@ export interface StreamServerConfig extends StreamConfig {
   readonly timeoutMs: number
   readonly isMember: (ip: string) => boolean
   readonly handleMessage: (message: StreamMessage, peerIp: string) => StreamResponse
-  /** @param thrown the error, if the message could not be read */
+  /**
+   * Called when a connection fails or is refused.
+   * @param thrown the original error, if the message couldn't be read
+   */
   readonly handleError: (reason: string, peer: string | undefined, thrown?: unknown) => void
 }
 
@@ -30,7 +37,7 @@ export interface StreamServerConfig extends StreamConfig {
  */
 export class StreamServer {
   readonly #config: StreamServerConfig
-  /** The open connections, and the bytes that each has sent. */
+  /** The number of bytes received so far on each open connection. */
   readonly #sockets = new Map<Socket, number>()
   #pendingBytes = 0
 
@@ -41,7 +48,7 @@ export class StreamServer {
     server.on('error', failure => config.handleError(failure.message, undefined))
   }
 
-  /** Closes all connections. The caller closes the server. */
+  /** Closes all open connections. The caller is responsible for closing the listening server. */
   close(): void {
     for (const socket of this.#sockets.keys()) socket.destroy()
   }
@@ -67,8 +74,9 @@ export class StreamServer {
   }
 
   /**
-   * Counts received bytes. If all connections together exceed `PENDING_BYTES_MAX`, closes the
-   * connection that has sent the most. So a flood does not block small messages.
+   * Counts the bytes received on a connection. If the total across all connections exceeds
+   * `PENDING_BYTES_MAX`, the connection that has sent the most is closed, so that a flood doesn't block
+   * small messages.
    */
   #count(socket: Socket, bytes: number): void {
     this.#sockets.set(socket, (this.#sockets.get(socket) ?? 0) + bytes)

@@ -25,10 +25,13 @@ export function encryptPayload(
   return concat([Uint8Array.of(1), nonce, body, cipher.getAuthTag()])
 }
 
-/** No key could decrypt the payload. It was encrypted with an unknown key, or not at all. */
+/**
+ * Thrown if no key can decrypt a payload, because it was encrypted with an unknown key or isn't
+ * encrypted at all.
+ */
 export class UndecryptableError extends CodecError {}
 
-/** Tells whether the error or one of its causes says that no key fits. */
+/** Returns true if the error or any of its causes is an `UndecryptableError`. */
 export function isUndecryptable(thrown: unknown): boolean {
   for (let error = thrown; error instanceof Error; error = error.cause)
     if (error instanceof UndecryptableError) return true
@@ -36,8 +39,10 @@ export function isUndecryptable(thrown: unknown): boolean {
 }
 
 /**
- * Decrypts a payload of version 1 or 0. Version 0 pads the plaintext to 16-byte blocks.
- * @throws CodecError with memberlist's error message
+ * Decrypts a payload in memberlist's encryption format, version 0 or 1, by trying each key of the
+ * keyring. Version 0 pads the plaintext to 16-byte blocks.
+ * @throws CodecError if the payload is malformed, or UndecryptableError if none of the keys can decrypt
+ *   it
  */
 export function decryptPayload(
   payload: Uint8Array,
@@ -80,8 +85,8 @@ function cipherName(key: Uint8Array) {
 }
 
 /**
- * Removes the padding of version 0. The last byte is the number of padding bytes. Their values are not
- * checked.
+ * Removes the padding that encryption version 0 adds. The last byte gives the number of padding bytes,
+ * and the values of the other padding bytes aren't checked.
  */
 function removePadding(plaintext: Uint8Array): Uint8Array {
   const padding = plaintext[plaintext.length - 1] ?? 0

@@ -1,20 +1,23 @@
 import { timingSafeEqual } from 'node:crypto'
 import { MusterError } from '../../../base/tools/index.ts'
 
-/** The keyring refused a change. Its keys are unchanged. */
+/** Thrown if the keyring refuses a change. The keys remain unchanged. */
 export class KeyringError extends MusterError {
   readonly code = 'MEMBERLIST_KEYRING'
 }
 
 /**
- * The AES keys of a cluster. The first one is the primary key, which encrypts. All keys can
- * decrypt, so members can change to a new key one after the other. Without keys, encryption is
- * off.
+ * The AES keys of a cluster. The first key is the primary key, which is used for encryption. Any of the
+ * keys can decrypt, so that members can switch to a new key one at a time. An empty keyring turns
+ * encryption off.
  */
 export class Keyring {
   #keys: readonly Uint8Array[] = []
 
-  /** @throws KeyringError unless each key has 16, 24 or 32 bytes. Duplicates are dropped. */
+  /**
+   * Creates a keyring from `keys`, dropping duplicates.
+   * @throws KeyringError if a key isn't 16, 24 or 32 bytes long, or there are too many keys
+   */
   constructor(keys: readonly Uint8Array[]) {
     for (const key of keys) this.install(key)
   }
@@ -46,7 +49,10 @@ export class Keyring {
     this.#keys = [installed, ...this.#keys.filter(other => other !== installed)]
   }
 
-  /** Removes a key. An unknown key is ignored. @throws KeyringError for the primary key */
+  /**
+   * Removes a key. Does nothing if the key isn't installed.
+   * @throws KeyringError if the key is the primary key
+   */
   remove(key: Uint8Array): void {
     if (this.primary !== undefined && isSameKey(this.primary, key))
       throw new KeyringError('Removing the primary key is not allowed')
@@ -54,7 +60,10 @@ export class Keyring {
   }
 }
 
-/** Each key is tried on each packet of a stranger, and any member can install keys. */
+/**
+ * The maximum number of keys. A limit is needed because any member can install keys, and every key is
+ * tried on each packet from outside the cluster.
+ */
 const KEYS_MAX = 64
 const KEY_LENGTHS = [16, 24, 32]
 

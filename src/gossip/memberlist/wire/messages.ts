@@ -35,8 +35,8 @@ export const MessageType = {
 } as const
 
 /**
- * Six protocol versions: the minimum, maximum and current version of memberlist, then the same three of
- * the delegate (Serf).
+ * Six protocol version numbers: memberlist's minimum, maximum and current version, followed by the
+ * minimum, maximum and current version of the delegate (Serf).
  */
 export type Versions = readonly [number, number, number, number, number, number]
 
@@ -69,9 +69,12 @@ const incarnation = ['Incarnation', u32] as const
 const meta = ['Meta', emptyAsNil(bytes)] as const
 const suspectOrDead = record({ incarnation, node: ['Node', text], from: ['From', text] })
 
-/** The messages that consist of one record. The fields have the order of Go's memberlist. */
+/**
+ * The wire formats of the messages that consist of a single msgpack record. The fields are in the same
+ * order as in Go's memberlist.
+ */
 const RECORDS = {
-  /** `node`: the name of the node that must answer. If it is empty, any node answers. */
+  /** `node` is the name of the node that should respond. If it is empty, any node responds. */
   ping: record({ seqNo: ['SeqNo', u32], node: ['Node', text], ...source }),
   /**
    * `target` is the address to ping. If `nack` is true, the sender wants a nack when the target does
@@ -88,7 +91,9 @@ const RECORDS = {
   ack: record({ seqNo: ['SeqNo', u32], payload: ['Payload', optional(bytes)] }),
   nack: record({ seqNo: ['SeqNo', u32] }),
   suspect: suspectOrDead,
-  /** `from`: the member that reports the death. If it equals `node`, the member has left. */
+  /**
+   * `from` is the member that reports the death. If `from` equals `node`, the member left voluntarily.
+   */
   dead: suspectOrDead,
   alive: record({
     incarnation,
@@ -116,7 +121,10 @@ const pushPullHeader = record({
   userStateBytes: ['UserStateLen', int],
   join: ['Join', bool],
 })
-/** The states by their number in a push/pull. Entries with other numbers are ignored. */
+/**
+ * The member states, indexed by the number that represents them in a push/pull message. Entries with
+ * any other number are ignored.
+ */
 export const MEMBER_STATES = ['alive', 'suspect', 'dead', 'left'] as const
 const pushPullNode = record({
   name: ['Name', text],
@@ -137,7 +145,7 @@ export interface PushPull {
   readonly type: 'pushPull'
   readonly join: boolean
   readonly nodes: readonly PushPullNode[]
-  /** Data of the delegate. Empty if there is none. */
+  /** The state that the delegate (Serf) attaches to the push/pull. Empty if there is none. */
   readonly userState: Uint8Array
 }
 
@@ -145,10 +153,10 @@ export type PacketMessage = Exclude<Messages[keyof Messages], { type: 'err' }> |
 export type StreamMessage = Ping | Ack | PushPull | User | Messages['err']
 
 /**
- * Encodes a message: the type byte, then msgpack in the old dialect, which every Serf release
- * can read. For TCP, use `encodeStreamMessage`. Leaves out the members of a push/pull that
- * have no versions, because Serf would refuse the whole list.
- * @throws CodecError for an alive message without versions
+ * Encodes a message as a type byte followed by msgpack in the old dialect, which every Serf release can
+ * read. For TCP, use `encodeStreamMessage` instead. Members without protocol versions are omitted from
+ * a push/pull, because Serf would otherwise refuse the whole list.
+ * @throws CodecError if an alive message has no protocol versions
  */
 export function encodeMessage(message: PacketMessage | StreamMessage): Uint8Array {
   const { type } = message
@@ -186,7 +194,7 @@ export function encodeStreamMessage(message: StreamMessage): Uint8Array {
 export function decodeMessage(part: Uint8Array): PacketMessage {
   const type = typeOf(part)
   if (type === 'user') return { type, body: new Uint8Array(part.subarray(1)) }
-  // `err` is a record too, but only sent over TCP.
+  // `err` is also a record, but it is only valid over TCP.
   if (type === 'err' || !isRecord(type))
     throw new CodecError(`msg type (${part[0] ?? 'none'}) not supported`)
   return decodeRecord(type, part) as PacketMessage
@@ -195,13 +203,14 @@ export function decodeMessage(part: Uint8Array): PacketMessage {
 /** memberlist's limit for the delegate's state and for user messages. */
 const USER_BYTES_MAX = 20 << 20
 /**
- * The maximum number of entries in a push/pull: four times the members that a node keeps. It limits time
- * and memory. An empty entry takes 1 byte on the wire, but 200 bytes as an object.
+ * The maximum number of entries in a push/pull message, about four times as many members as a node
+ * keeps. This bounds the time and memory for decoding, because an empty entry takes 1 byte on the wire
+ * but 200 bytes as an object.
  */
 const NODES_MAX = 2_048
 
 /**
- * Decodes a message from a stream while it arrives. Each entry of a push/pull is decoded only
+ * Decodes a stream message incrementally as its bytes arrive. Each entry of a push/pull is decoded only
  * once, even if the message arrives in many chunks.
  */
 export class StreamMessageDecoder {
@@ -211,8 +220,9 @@ export class StreamMessageDecoder {
   readonly #nodes: PushPullNode[] = []
 
   /**
-   * @param message all bytes that have arrived, including those of earlier calls
-   * @throws NeedMoreError if the message is not complete yet; CodecError if it is invalid
+   * Tries to decode the message from the bytes received so far.
+   * @param message all bytes that have arrived, including those passed to earlier calls
+   * @throws NeedMoreError if the message isn't complete yet, or CodecError if it is invalid
    */
   decode(message: Uint8Array): StreamMessage {
     const type = typeOf(message)

@@ -78,7 +78,8 @@ test('a packet that memberlist refuses is refused in the same words', () => {
     [Uint8Array.of(7, 2, 0), 'a compound message is truncated in its list of part lengths'],
     [Uint8Array.of(6, 0x80), 'msg type (6) not supported'],
     [Uint8Array.of(0x0c, 1, 2), 'msg type (12) not supported'],
-    [Uint8Array.of(0xf4, 1, 0x78, ...PING), 'msg type (244) not supported'], // a label, which no Serf agent has
+    // This packet has a label, which Serf agents never send.
+    [Uint8Array.of(0xf4, 1, 0x78, ...PING), 'msg type (244) not supported'],
     [
       encodeMsgpack({ Algo: 0, Buf: Uint8Array.of(0) }, 'old', 9),
       'the compressed data is damaged: unexpected EOF',

@@ -7,14 +7,20 @@ import { compress, decompress, MessageType } from './messages.ts'
 
 /** Maximum size of a packet, which fits an Ethernet frame (memberlist's UDPBufferSize). */
 export const PACKET_BYTES_MAX = 1400
-/** The size of the header of a compound, which is a message that contains other messages. */
+/** The header size of a compound message, which is a message that bundles several other messages. */
 export const COMPOUND_HEADER_BYTES = 2
-/** Size of a message's length field in a compound. */
+/** The size of the length field that each part of a compound message needs. */
 export const COMPOUND_PART_BYTES = 2
-/** Maximum number of messages in a compound. memberlist before 0.2.4 cannot read more. */
+/**
+ * The maximum number of parts in a compound message. Versions of memberlist before 0.2.4 can't read
+ * more.
+ */
 const COMPOUND_PARTS_MAX = 127
 
-/** The packet is invalid, so drop it. Most error messages are those of Go's memberlist. */
+/**
+ * Thrown if a packet is invalid and must be dropped. Most of the error messages match those of Go's
+ * memberlist.
+ */
 export class PacketRefusedError extends MusterError {
   readonly code: string = 'MEMBERLIST_PACKET_REFUSED'
 }
@@ -35,7 +41,9 @@ export function sealPacket(parts: readonly Uint8Array[], options: PacketOptions)
 }
 
 interface PacketOptions extends SealOptions {
-  /** True to add a checksum. Only for members that understand it. */
+  /**
+   * Whether to add a checksum. Only set this if the recipient's protocol version supports checksums.
+   */
   readonly crc: boolean
 }
 
@@ -44,8 +52,9 @@ export interface OpenOptions {
 }
 
 /**
- * Splits a packet into its messages. They are still encoded, start with their type byte, and
- * share the memory of the packet. Invalid messages of a compound are left out.
+ * Decrypts a packet and splits it into its messages. The returned messages are still encoded, start
+ * with their type byte, and share memory with the packet. Invalid parts of a compound message are
+ * skipped.
  * @throws PacketRefusedError or CodecError if the packet is invalid
  */
 export function openPacket(packet: Uint8Array, options: OpenOptions): Uint8Array[] {
@@ -69,7 +78,10 @@ const DEPTH_MAX = 8
 /** Limits the decompressed data of one packet. Serf's largest message has 9 KiB. */
 const DECOMPRESSED_BYTES_MAX = 1 << 20
 
-/** The messages that `openPacket` has found so far, and how much more it accepts. */
+/**
+ * The messages that `openPacket` has extracted so far, and how many more messages and decompressed
+ * bytes it will accept.
+ */
 interface UnpackState {
   readonly parts: Uint8Array[]
   partsLeft: number
@@ -77,8 +89,8 @@ interface UnpackState {
 }
 
 /**
- * Splits messages into groups, one group for each packet. A message that is too long for a compound
- * gets its own packet.
+ * Splits messages into groups, one for each packet. A message that is too long to be part of a compound
+ * message gets a packet to itself.
  */
 function groupParts(parts: readonly Uint8Array[]): Uint8Array[][] {
   const groups: Uint8Array[][] = []
@@ -177,7 +189,7 @@ function unpackCompound(message: Uint8Array, state: UnpackState, depth: number):
   }
 }
 
-/** Unpacks one message of a compound. Leaves it out if it is invalid. */
+/** Unpacks one part of a compound message, and skips the part if it is invalid. */
 function unpackPart(part: Uint8Array, state: UnpackState, depth: number): void {
   try {
     unpack(part, state, depth)

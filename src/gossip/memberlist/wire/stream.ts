@@ -17,26 +17,27 @@ import {
 import { type OpenOptions, PacketRefusedError, type SealOptions } from './packet.ts'
 
 /**
- * The limits for a message on the wire, and after decompression. Each push/pull of Muster fits. One of
- * stock Serf may not, if it has hundreds of events near 9 KiB.
- * Go's memberlist takes 20 MiB, and that much would keep an agent busy for seconds.
+ * The size limits for a stream message, on the wire and after decompression. Every push/pull that
+ * Muster sends fits, but a push/pull from stock Serf may not if it has hundreds of events of nearly 9
+ * KiB each. Go's memberlist accepts 20 MiB, but a message of that size would keep an agent busy for
+ * seconds.
  */
 const MESSAGE_BYTES_MAX = 4 << 20
 const DECOMPRESSED_BYTES_MAX = 8 << 20
 
 /**
- * Thrown if a message over TCP is refused. If the peer has opened the connection, the reason is sent to
- * the peer.
+ * Thrown if a message that arrived over TCP is refused. If the peer opened the connection, the reason
+ * is sent back to the peer.
  */
 export class StreamRefusedError extends PacketRefusedError {
   override readonly code = 'MEMBERLIST_STREAM_REFUSED'
 }
 
 /**
- * Encodes a message for TCP. If `options.compress` is set, compresses even messages that get
- * longer, as memberlist does.
- * @param message with its type byte, from `encodeStreamMessage`
- * @throws CodecError if the message is larger than peers accept
+ * Compresses and encrypts an encoded message for TCP, according to `options`. As in memberlist,
+ * compression is applied even if it makes the message longer.
+ * @param message the result of `encodeStreamMessage`, including the type byte
+ * @throws CodecError if the encrypted message is larger than peers accept
  */
 export function sealStream(message: Uint8Array, options: SealOptions): Uint8Array {
   assert(message.length > 0, 'an empty message would crash peers')
@@ -58,8 +59,8 @@ const HEADER_BYTES = 5
 const BUFFER_BYTES_MIN = 4096
 
 /**
- * Reads one message from a TCP connection, in chunks of any size. The buffer grows with the
- * bytes that arrive, not with the length that a header claims.
+ * Reads one message from a TCP connection, in chunks of any size. The buffer grows only as bytes
+ * actually arrive, so a header that claims a huge length doesn't cause a huge allocation.
  */
 export class StreamReader {
   readonly #options: OpenOptions
@@ -76,9 +77,9 @@ export class StreamReader {
   }
 
   /**
-   * Adds bytes. Bytes after the message are ignored.
-   * @returns the message, once it is complete
-   * @throws StreamRefusedError or CodecError. The reader cannot be used after that
+   * Adds a chunk of received bytes. Any bytes after the end of the message are ignored.
+   * @returns the message once it is complete, and undefined until then
+   * @throws StreamRefusedError or CodecError, after which the reader can't be used
    */
   push(chunk: Uint8Array): StreamMessage | undefined {
     if (this.#isDone) return undefined
@@ -137,7 +138,8 @@ export class StreamReader {
     if (length > MESSAGE_BYTES_MAX)
       throw new CodecError(`stream is larger than limit (${MESSAGE_BYTES_MAX})`)
     if (length > this.#buffer.length) {
-      // If the message's length is known, large steps lead to it. Each step leaves a copy in memory.
+      // If we know how many bytes are needed, grow the buffer toward that size in large steps, because
+      // every step leaves another copy in memory.
       const wanted =
         this.#lengthNeeded >= length ? Math.min(this.#lengthNeeded, 16 * length) : 2 * length
       const larger = new Uint8Array(
@@ -157,7 +159,10 @@ export class StreamReader {
   }
 }
 
-/** @throws NeedMoreError if bytes are missing; StreamRefusedError if the message is invalid */
+/**
+ * Returns the content of a `compress` message.
+ * @throws NeedMoreError if bytes are missing, or StreamRefusedError if the message is invalid
+ */
 function decompressMessage(message: Uint8Array): Uint8Array {
   return refuseInvalid(() => {
     const plain = decompress(message, DECOMPRESSED_BYTES_MAX)
@@ -166,7 +171,10 @@ function decompressMessage(message: Uint8Array): Uint8Array {
   })
 }
 
-/** Turns a `CodecError` into a `StreamRefusedError`, so that the peer is told the reason. */
+/**
+ * Calls `decode`, and rethrows a `CodecError` as a `StreamRefusedError`, so that the peer is told the
+ * reason. A `NeedMoreError` passes through unchanged.
+ */
 function refuseInvalid<T>(decode: () => T): T {
   try {
     return decode()
@@ -177,8 +185,8 @@ function refuseInvalid<T>(decode: () => T): T {
 }
 
 /**
- * Decodes a message that has arrived completely. If content is missing, the message is
- * invalid.
+ * Decodes a message whose bytes have all arrived. Since no more bytes will follow, a truncated message
+ * is reported as invalid rather than incomplete.
  */
 function decodeComplete(unpack: () => Uint8Array): StreamMessage {
   try {

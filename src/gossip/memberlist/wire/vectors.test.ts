@@ -16,8 +16,8 @@ import {
 import { openPacket, sealPacket } from './packet.ts'
 import { StreamReader, sealStream } from './stream.ts'
 
-// Recorded from Serf 0.9.4 and 0.10.1 and from memberlist itself; every one was checked by two
-// other decoders.
+// The test vectors were recorded from Serf 0.9.4 and 0.10.1, and from memberlist itself. Each vector
+// was checked with two other decoders.
 
 interface Bytes {
   hex: string
@@ -60,7 +60,7 @@ interface Vector {
 const RECORDED = JSON.parse(
   readFileSync(new URL('../../../../test/fixtures/vectors/memberlist.json', import.meta.url), 'utf8'),
 ) as Vector[]
-/** Without those that have a label: Serf's agent has no setting for it. */
+/** Leaves out the vectors that have a label, because Serf's agent has no setting for labels. */
 const VECTORS = RECORDED.filter(({ label }) => label === undefined)
 
 /**
@@ -101,7 +101,8 @@ for (const vector of VECTORS) {
 test('lengths that newer releases write as signed integers are written unsigned, which all releases can read', () => {
   for (const vector of VECTORS.filter(vector => SIGNED.includes(vector.name))) {
     const plain = vector.decoded.decompressed_hex ?? vector.hex
-    const unsigned = plain.replace(/4c656ed100(..)/, '4c656ecc$1') // …Len, then int16 becomes uint8
+    // After a field name that ends in "Len", replace the int16 with a uint8.
+    const unsigned = plain.replace(/4c656ed100(..)/, '4c656ecc$1')
     expect(unsigned).not.toBe(plain)
     expect(hex(encodeStreamMessage(streamMessage(vector.decoded.message)))).toBe(unsigned)
   }
@@ -126,7 +127,7 @@ function* compressions(): Generator<{ lzw: Uint8Array; plain: Uint8Array }> {
     const plainHex = vector.decoded.decompressed_hex
     const start = outer[0] === 0x0c ? 5 : 0
     if (outer[start] !== 9) continue
-    const at = start + 12 // 09 82 a4"Algo" 00 a3"Buf"
+    const at = start + 12 // Skip the 12 bytes of the header: `09 82 a4"Algo" 00 a3"Buf"`.
     const head = outer[at] as number
     const lzw = outer.subarray(at + (head === 0xda ? 3 : 1))
     yield { lzw, plain: plainHex === undefined ? lzwDecompress(lzw, 1 << 20) : bytes(plainHex) }
@@ -152,7 +153,10 @@ function rebuildStream(vector: Vector): Uint8Array {
   return concat([frame, encryptedAsVersion0(body, bytes64(vector.key), bytes(encrypt.nonce), frame)])
 }
 
-/** Pads the plaintext to 16 bytes (PKCS#7), as agents before 0.9 do. */
+/**
+ * Encrypts with encryption version 0, which pads the plaintext to a multiple of 16 bytes (PKCS#7), as
+ * agents before 0.9 do.
+ */
 function encryptedAsVersion0(
   plain: Uint8Array,
   key: Uint8Array,

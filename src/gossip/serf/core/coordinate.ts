@@ -28,11 +28,11 @@ export interface Coordinate {
 const DIMENSIONS = 8
 export const ERROR_MAX = 1.5
 const HEIGHT_MIN_S = 1e-5
-/** The smallest divisor, so that no result is infinite. */
+/** A lower bound for divisors, which prevents division by zero. */
 export const NEARLY_ZERO = 1e-6
 const NANOS_PER_S = 1e9
 
-/** The coordinate of a node that has measured nothing. */
+/** The initial coordinate of a node, before it has measured any round trip times. */
 export const ORIGIN: Coordinate = {
   vec: Array<number>(DIMENSIONS).fill(0),
   error: ERROR_MAX,
@@ -44,14 +44,19 @@ export function isValidCoordinate({ vec, error, adjustment, height }: Coordinate
   return vec.length === DIMENSIONS && [...vec, error, adjustment, height].every(Number.isFinite)
 }
 
-/** Returns the estimated round trip time in seconds, cut to whole nanoseconds as in Serf. */
+/**
+ * Returns the estimated round trip time between two coordinates in seconds, truncated to whole
+ * nanoseconds as in Serf.
+ */
 export function distanceS(a: Coordinate, b: Coordinate): number {
   const unadjusted = unadjustedDistanceS(a, b)
   const adjusted = unadjusted + a.adjustment + b.adjustment
   return Math.trunc((adjusted > 0 ? adjusted : unadjusted) * NANOS_PER_S) / NANOS_PER_S
 }
 
-/** Estimates the round trip time in seconds, without the adjustments of both nodes (Vivaldi). */
+/**
+ * Estimates the round trip time in seconds as plain Vivaldi does, without either node's `adjustment`.
+ */
 export function unadjustedDistanceS(a: Coordinate, b: Coordinate): number {
   return lengthOf(difference(a.vec, b.vec)) + a.height + b.height
 }
@@ -66,11 +71,12 @@ export function moveAway(
   const direction = difference(own.vec, other.vec)
   const distance = lengthOf(direction)
   if (distance <= NEARLY_ZERO) {
-    // Both are at the same place. A random direction separates them.
+    // The two coordinates are at the same position, so pick a random direction to separate them.
     const randomDirection = direction.map(() => random.float() - 0.5)
     return { ...own, vec: shifted(own.vec, randomDirection, seconds) }
   }
-  // As in Serf, the move changes `distance` and the sum of both heights by the same factor.
+  // As in Serf, scale the height as well, so that `distance` and the sum of the two heights change by
+  // the same factor.
   const height = Math.max(((own.height + other.height) * seconds) / distance + own.height, HEIGHT_MIN_S)
   return { ...own, vec: shifted(own.vec, direction, seconds), height }
 }
@@ -91,7 +97,8 @@ function lengthOf(vec: readonly number[]): number {
 const float: wire.WireType<number> = { encode: value => new Float64(value), decode: asFloat }
 
 /**
- * Encodes coordinates for acks and RPC. Check decoded coordinates with `isValidCoordinate`.
+ * The wire format of a coordinate in acks and RPC messages. Decoding doesn't validate the values, so
+ * check the result with `isValidCoordinate`.
  */
 export const coordinateRecord: wire.WireType<Coordinate> = wire.record({
   vec: ['Vec', wire.emptyAsNil(wire.list(float))],
@@ -107,9 +114,12 @@ export function encodePingPayload(coordinate: Coordinate): Uint8Array {
   return encodeMsgpack(coordinateRecord.encode(coordinate), 'old', PAYLOAD_VERSION)
 }
 
-/** @throws CodecError, also if the version is unknown */
+/**
+ * Decodes the coordinate in the payload of an ack.
+ * @throws CodecError if the payload is malformed or has an unknown version
+ */
 export function decodePingPayload(payload: Uint8Array): Coordinate {
   if (payload[0] !== PAYLOAD_VERSION)
     throw new CodecError(`the coordinate has an unknown version: ${payload[0] ?? '(none)'}`)
-  return coordinateRecord.decode(decodeMsgpack(payload, 1).value) // 1: skips the version
+  return coordinateRecord.decode(decodeMsgpack(payload, 1).value) // offset 1 skips the version byte
 }

@@ -75,9 +75,9 @@ test('each recorded observation gives the same coordinate as in the real agent (
 })
 
 /**
- * Round trip times to feed in. The recording has only the output of the median filter. Each
- * input is one of these outputs, or it was never chosen; then the delay of the response is close
- * enough.
+ * Reconstructs the unfiltered round-trip times, because the recording only has the output of the median
+ * filter. Each input either appears among those outputs, or was never chosen as the median. In the
+ * second case, the recorded delay of the response is close enough.
  */
 function rawRtts(filtered: readonly number[], delays: readonly number[]): number[] {
   return filtered.map((_, i) => {
@@ -114,7 +114,8 @@ test('nodes across a continent estimate round trips that they never measured, wi
   const rttS = (a: Node, b: Node) => Math.hypot(a.x - b.x, a.y - b.y) + a.link + b.link
   for (let round = 0; round < 400; round++) {
     for (const [i, node] of nodes.entries()) {
-      const peer = nodes[(i + 1 + random.below(8)) % nodes.length] as Node // each node measures only a third of the cluster
+      // Each node measures only a third of the cluster.
+      const peer = nodes[(i + 1 + random.below(8)) % nodes.length] as Node
       node.coordinates.observe(
         peer.name,
         peer.coordinates.own,

@@ -21,7 +21,10 @@ const POSITION_SHARE = 0.25
 const ADJUSTMENT_WINDOW = 20
 /** The round trip time of a member is the median of this many measurements. */
 const MEDIAN_WINDOW = 3
-/** Coordinates are pulled to the origin, to prevent a drift. A smaller number pulls harder. */
+/**
+ * Controls how strongly coordinates are pulled toward the origin, which keeps them from drifting. A
+ * smaller number pulls harder.
+ */
 const GRAVITY_RHO = 150
 const RTT_S_MAX = 10
 
@@ -52,9 +55,9 @@ export class Coordinates {
   }
 
   /**
-   * Updates the coordinates after a direct ping.
-   * @param other the member's coordinate, from its ack
-   * @returns false if the values are invalid and were ignored
+   * Updates the member's and this node's coordinates with the round trip time of a direct ping.
+   * @param other the member's coordinate, taken from its ack
+   * @returns false if the coordinate or the round trip time is invalid and was ignored
    */
   observe(name: string, other: Coordinate, rttS: number): boolean {
     if (!isValidCoordinate(other) || !(rttS >= 0 && rttS <= RTT_S_MAX)) return false
@@ -96,7 +99,10 @@ export class Coordinates {
   }
 }
 
-/** Returns the median. For two values it is the larger one, as in Serf. */
+/**
+ * Returns the median. For an even number of values, it returns the larger of the middle two, as Serf
+ * does.
+ */
 function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b)
   return sorted[Math.floor(sorted.length / 2)] ?? 0

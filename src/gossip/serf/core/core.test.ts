@@ -81,8 +81,8 @@ test("a node that reads of a leave in a peer's list asks the member, which refut
   const effects = a.mergeState(encodeSerfMessage({ type: 'pushPull', ...clocks, ...left }), false, 0)
   const told = effects.find(effect => effect.kind === 'send-until-acked')
   expect([a.member('b')?.status, told?.nodes]).toEqual(['leaving', ['b']])
-  // Another list has the same leave with a later time, perhaps that of b's join (sim, seed 54).
-  // So b is asked again.
+  // A second list reports the same leave with a later time, which may be the time of b's join, so `b`
+  // has to be asked again. The simulator found this case with seed 54.
   const later = { ...left, statusLTimes: new Map([['b', 41]]) }
   const again = a.mergeState(encodeSerfMessage({ type: 'pushPull', ...clocks, ...later }), false, 0)
   for (const { body } of [...effects, ...again].filter(effect => effect.kind === 'send-until-acked'))
@@ -189,7 +189,8 @@ test('a failed member is tried again until the reconnect timeout, then reaped (S
   const c = core({ reconnectTimeoutMs: 60_000 }, ['a'])
   c.memberChanged('leave', member('a', 2), 0)
   const ping = { kind: 'ping-failed-member', node: 'a', to: { ip: '10.0.0.2', port: 7946 } }
-  expect(c.tick(1_000)).toEqual([ping]) // not in Serf: finds a member at once that restarted without its state
+  // Serf doesn't send this ping. It quickly finds a member that restarted without its state.
+  expect(c.tick(1_000)).toEqual([ping])
   expect(c.tick(30_000)).toEqual([{ kind: 'join-failed-member', address: 'a/10.0.0.2:7946' }, ping])
   expect(kinds(c.tick(61_000))).toContain('member-reap')
   expect(c.members().map(m => m.name)).toEqual(['self'])
@@ -414,9 +415,12 @@ test('a flapping member counts as failed until it has stayed for a while, longer
   expect(flap()).toEqual(['member-failed', 'warning', 'member-changed'])
   expect(c.member('a')).toMatchObject({ status: 'failed', isHeld: true, flaps: 3 })
   expect(kinds(c.tick(nowMs + 4_000))).not.toContain('member-join')
-  expect(kinds(c.tick(nowMs + 4_000))).not.toContain('ping-failed-member') // the member is there
-  expect(flap()).toEqual(['member-changed', 'warning', 'member-changed']) // it fails while it is held: no event, so no handler runs
-  expect(kinds(c.tick(nowMs + 9_900))).not.toContain('member-join') // the second time it is held twice as long
+  // The member is reachable, so there is no need to ping it.
+  expect(kinds(c.tick(nowMs + 4_000))).not.toContain('ping-failed-member')
+  // A failure while the member is held emits no event, so no handler runs.
+  expect(flap()).toEqual(['member-changed', 'warning', 'member-changed'])
+  // The second time, the member is held for twice as long.
+  expect(kinds(c.tick(nowMs + 9_900))).not.toContain('member-join')
   expect(kinds(c.tick(nowMs + 10_000))).toContain('member-join')
   expect(c.member('a')).toMatchObject({ status: 'alive', isHeld: false })
   c.tick(nowMs + 30 * 60_000)

@@ -28,10 +28,14 @@ export interface SerfCoreConfig extends QueriesConfig {
   readonly tombstoneTimeoutMs: number
   readonly pruneDelayMs: number
   readonly userEventBytesMax: number
-  /** If two nodes have the same name, the members vote on which one keeps it. Default true. */
+  /**
+   * Whether the members vote on which node keeps its name if two nodes have the same name. Defaults to
+   * true.
+   */
   readonly resolveConflicts?: boolean
   /**
-   * The Lamport times from the snapshot. Events and queries up to these times are not delivered again.
+   * The Lamport times that were restored from Serf's snapshot file. Events and queries up to these
+   * times aren't delivered again.
    */
   readonly restored?: { readonly clock: LTime; readonly eventClock: LTime; readonly queryClock: LTime }
 }
@@ -41,7 +45,10 @@ const FAILED_MEMBER_PING_INTERVAL_MS = 1_000
 const QUEUE_CHECK_INTERVAL_MS = 30_000
 const QUEUE_DEPTH_WARNING = 128
 
-/** Serf's protocol without I/O, on top of memberlist. The driver performs the effects. */
+/**
+ * Serf's protocol as a state machine without I/O, layered on top of memberlist. Its methods return
+ * effects, which the driver performs.
+ */
 export class SerfCore {
   readonly #config: SerfCoreConfig
   readonly #random: Random
@@ -52,7 +59,7 @@ export class SerfCore {
   readonly queries: Queries
   readonly events: UserEvents
   readonly #coordinates: Coordinates
-  /** While true, a join does not deliver the old user events of the peer. */
+  /** While this is true, the past user events that a peer sends during a join are ignored. */
   ignoresOldEvents = false
   #reapAtMs: number
   #reconnectAtMs: number
@@ -122,7 +129,8 @@ export class SerfCore {
 
   memberChanged(change: 'join' | 'leave' | 'update', member: Member, nowMs: number): SerfEffect[] {
     const effects = this.#members.apply(change, member, nowMs)
-    // A leave message that arrived before the member was known can be outdated, so verify it.
+    // If a leave message arrived before this node knew the member, the message may be outdated. Give
+    // the member a chance to refute it.
     return change === 'join' ? [...effects, ...this.#verifyLeave(member.name)] : effects
   }
 
@@ -131,10 +139,11 @@ export class SerfCore {
     return encodePingPayload(this.#coordinates.own)
   }
 
-  /** Handles the ack of a direct ping. */
+  /** Updates the network coordinates from the ack of a direct ping. */
   pingDone(name: string, rttMs: number, payload: Uint8Array | undefined): SerfEffect[] {
     if (payload === undefined || payload.length === 0) return []
-    if (this.#members.get(name) === undefined) return [] // its coordinate would never be deleted
+    // Nothing would ever delete an unknown member's coordinate.
+    if (this.#members.get(name) === undefined) return []
     const other = ifValid(() => decodePingPayload(payload))
     if (other !== undefined && this.#coordinates.observe(name, other, rttMs / 1000)) return []
     const fields = { member: name, rttMs, bytes: payload.length }
@@ -182,7 +191,7 @@ export class SerfCore {
     return packet
   }
 
-  /** Encodes this node's part of a push/pull. */
+  /** Encodes this node's Serf state for a push/pull. */
   localState(): Uint8Array {
     const members = this.members()
     return encodeSerfMessage({
@@ -191,8 +200,8 @@ export class SerfCore {
       eventLTime: this.events.clock.time(),
       queryLTime: this.queries.clock.time(),
       leftMembers: members.filter(member => member.status === 'left').map(member => member.name),
-      // Leaving members are omitted, because the receiver handles each entry as a join. Serf
-      // includes them, so some peers see a leaving member as alive, and later as failed.
+      // Omit members that are leaving, because the receiver treats each entry as a join. Serf includes
+      // them, with the result that some peers see a leaving member as alive and later as failed.
       statusLTimes: new Map(
         members.flatMap(({ name, status, statusLTime }) =>
           status === 'leaving' ? [] : [[name, statusLTime]],
@@ -203,14 +212,15 @@ export class SerfCore {
   }
 
   /**
-   * Handles a peer's part of a push/pull.
-   * @param isJoin this node or the peer is joining the cluster
+   * Merges the Serf state that a peer sent in a push/pull.
+   * @param isJoin true if this node or the peer is joining the cluster
    */
   mergeState(bytes: Uint8Array, isJoin: boolean, nowMs: number): SerfEffect[] {
     const state = ifValid(() => decodeSerfMessage(bytes))
     if (state?.type !== 'pushPull')
       return [warning('ignored a malformed push/pull state', { bytes: bytes.length })]
-    // The peer sends the times of its next messages. `witness` expects those of the last ones.
+    // The peer sends the Lamport times of its next messages, whereas `witness` expects the time of a
+    // message that was already sent. So subtract 1.
     const areWitnessed = [
       this.clock.witness(state.ltime - 1),
       this.events.clock.witness(state.eventLTime - 1),
@@ -222,7 +232,10 @@ export class SerfCore {
     return [...effects, ...this.events.merge(state.events)]
   }
 
-  /** Handles a name conflict: the node at `rival` has the name of a member or of this node. */
+  /**
+   * Handles a name conflict, in which the node at the address `rival` uses the same name as this node
+   * or another member.
+   */
   conflict(name: string, rival: Address, nowMs: number): SerfEffect[] {
     if (name !== this.#config.name)
       return [warning('two addresses are using the same member name', { member: name })]
@@ -246,10 +259,10 @@ export class SerfCore {
   }
 
   /**
-   * Gossips that a node leaves, or is forced to leave. Before this node itself leaves, set
-   * `state` to `leaving`. Otherwise, this node refutes its own leave.
-   * @param options.directTo members that also get the message directly
-   * @param options.onTransmitted called when gossip has sent the message often enough
+   * Gossips that a node is leaving, either voluntarily or by force. Before this node itself leaves, set
+   * `state` to `leaving`, or the node will refute its own leave message.
+   * @param options.directTo the names of members that also get the message directly
+   * @param options.onTransmitted called once the message has been gossiped the required number of times
    */
   broadcastLeave(
     node: string,
@@ -264,8 +277,8 @@ export class SerfCore {
       return this.broadcastJoin(nowMs)
     }
     const body = encodeSerfMessage({ type: 'leave', ltime, node, prune })
-    // Look for a peer before `leaveIntent`, which can mark the last peer as leaving. That peer
-    // must still get the message, so that it can refute the leave.
+    // Check for an alive peer before calling `leaveIntent`, which may mark the only peer as leaving.
+    // That peer must still get the message, so that it can refute it.
     const hasPeer = this.hasAlivePeer()
     const { effects } = this.#members.leaveIntent(node, ltime, prune, nowMs)
     if (hasPeer) this.#intents.add({ message: body, done: onTransmitted })
@@ -274,13 +287,14 @@ export class SerfCore {
     return [...effects, { kind: 'send-until-acked', nodes: directTo, body }]
   }
 
-  /** Does everything that is due. Can be called at any time. */
+  /** Runs the periodic tasks and timeouts that are due. It is safe to call at any time. */
   tick(nowMs: number): SerfEffect[] {
     const effects = [...this.#members.tick(nowMs), ...this.queries.tick(nowMs)]
     if (nowMs >= this.#reapAtMs) {
       this.#reapAtMs = nowMs + REAP_INTERVAL_MS
       effects.push(...this.#members.reap(nowMs))
-      // A member may never have heard that somebody has announced its leave.
+      // A member that is marked as leaving may never have received the leave message about itself, so
+      // give it a chance to refute the message.
       effects.push(...this.members().flatMap(({ name }) => this.#verifyLeave(name)))
     }
     if (nowMs >= this.#reconnectAtMs) {
@@ -314,8 +328,8 @@ export class SerfCore {
     const effects: SerfEffect[] = []
     const leftMembers = new Set(state.leftMembers)
     for (const node of leftMembers) {
-      // `statusLTimes` may still have the time of the join. Only a later leave counts, so add
-      // 1.
+      // `statusLTimes` may still contain the time of the member's join. Add 1, because a leave is only
+      // accepted if it is later than the join.
       const ltime = (state.statusLTimes.get(node) ?? 0) + 1
       const outcome = this.#applyIntent({ type: 'leave', ltime, node, prune: false }, nowMs)
       effects.push(...outcome.effects)
@@ -329,8 +343,9 @@ export class SerfCore {
   }
 
   /**
-   * Sends a leave message to the member that it is about. If the message is outdated, the member
-   * refutes it. Serf lacks this step, so in Serf a member can stay marked as leaving for ever.
+   * If the member is marked as leaving, sends it its own leave message, so that it can refute the
+   * message if it is outdated. Serf lacks this step, so in Serf a member can stay marked as leaving
+   * forever.
    */
   #verifyLeave(node: string): SerfEffect[] {
     const member = this.#members.get(node)
@@ -357,9 +372,9 @@ export class SerfCore {
   }
 
   /**
-   * True if a message wrongly says that this node leaves. Muster also refutes a leave that has the same
-   * Lamport time as this node's join, although Serf does not. Such a leave could make other members
-   * show this node as `leaving`.
+   * Returns true if a leave message falsely claims that this node is leaving. Unlike Serf, Muster also
+   * refutes a leave message with the same Lamport time as this node's join, because such a message
+   * could make other members show this node as `leaving`.
    */
   #mustRefuteLeave(node: string, ltime: LTime): boolean {
     const self = this.#members.get(this.#config.name)

@@ -1,11 +1,11 @@
 import { backoffMs } from '../../../base/tools/index.ts'
 
-/** Each failure adds 1 to a member's penalty. The penalty halves in this time. */
+/** The half-life of a member's penalty. Each failure adds 1 to the penalty. */
 const HALF_LIFE_MS = 60_000
 /**
- * If a member returns with at least this penalty, it is held: it keeps the status `failed` for a while.
- * Four failures within about a minute reach this value. Three failures do not, because the penalty
- * decays between them.
+ * A member that recovers with at least this penalty is held, which means that it keeps the status
+ * `failed` for a while. It takes four failures within about a minute to reach this value. Three aren't
+ * enough, because the penalty decays between them.
  */
 const HOLD_PENALTY_MIN = 3
 const HOLD = { minMs: 5_000, maxMs: 120_000 }
@@ -13,10 +13,10 @@ const HOLD = { minMs: 5_000, maxMs: 120_000 }
 const PENALTY_MIN = 0.1
 
 /**
- * Damps members that flap, as routers damp flapping routes (RFC 2439). The more often a member has
- * failed recently, the longer it counts as failed after its return. Otherwise, a flapping member would
- * keep the event handlers of all nodes busy (serf#269). Damping does not stop the member's traffic: it
- * gets requests as long as HAProxy's checks pass.
+ * Damps flapping members, as routers damp flapping routes (RFC 2439). The more often a member has
+ * failed recently, the longer it still counts as failed after it recovers. Without damping, a flapping
+ * member would keep the event handlers of all nodes busy (serf#269). Damping doesn't affect traffic:
+ * the member gets requests as long as it passes HAProxy's health checks.
  */
 export class FlapDamper {
   readonly #penalties = new Map<string, { value: number; atMs: number }>()
@@ -25,7 +25,7 @@ export class FlapDamper {
     this.#penalties.set(name, { value: this.penalty(name, nowMs) + 1, atMs: nowMs })
   }
 
-  /** @returns 0 for a member that has not failed recently */
+  /** Returns the member's current penalty after decay, or 0 if the member hasn't failed recently. */
   penalty(name: string, nowMs: number): number {
     const stored = this.#penalties.get(name)
     if (stored === undefined) return 0
@@ -35,7 +35,10 @@ export class FlapDamper {
     return 0
   }
 
-  /** Returns how long the member counts as failed after its return. 0 if it does not flap. */
+  /**
+   * Returns how long a member should still count as failed after it recovers, or 0 if it isn't
+   * flapping.
+   */
   holdMs(name: string, nowMs: number): number {
     const penalty = this.penalty(name, nowMs)
     if (penalty < HOLD_PENALTY_MIN) return 0

@@ -1,6 +1,6 @@
 /**
- * Broken input from peers and the disk is read or refused. It neither throws nor
- * uses up memory.
+ * Checks that malformed input from peers or from the disk is either read or refused, and never causes
+ * an exception or exhausts memory.
  */
 import { readFileSync } from 'node:fs'
 import { RE2JS } from 're2js'
@@ -23,11 +23,15 @@ const vectors = recorded<{ name: string; hex: string }[]>('serf').map(({ name, h
 }))
 
 const chosen = <T>(items: readonly T[], random: Random) => items[random.below(items.length)] as T
-/** First bytes of msgpack's long forms, line ends, and the smallest and largest numbers. */
+/**
+ * Bytes that are likely to hit edge cases: the first bytes of msgpack's long formats, line endings, and
+ * the smallest and largest numbers.
+ */
 const EDGES = [0x00, 0x0a, 0x20, 0x7f, 0x80, 0xc0, 0xc1, 0xc6, 0xcb, 0xcf, 0xd3, 0xdb, 0xdd, 0xdf, 0xff]
 
 /**
- * A sample with some bytes changed, cut off, repeated, or followed by a part of another sample.
+ * Returns a random sample from `corpus` with up to three mutations. Each mutation changes a byte,
+ * truncates the sample, repeats a part of it, or splices in a part of another sample.
  */
 function mutated(corpus: readonly Uint8Array[], random: Random): Uint8Array {
   let bytes = Uint8Array.from(chosen(corpus, random))
@@ -113,7 +117,8 @@ test('a query with a hundred costly expressions matches no member, and deciding 
   const { size } = new LinearRegex(COSTLY)
   const tried = vi.spyOn(LinearRegex.prototype, 'test')
   expect(filtersMatch(filters(100), 'self', tags)).toBe(false)
-  expect(tried.mock.calls.length * size).toBeLessThanOrEqual(PROGRAM_SIZE_MAX) // trying each of them would take three seconds
+  // Evaluating all of the expressions would take three seconds.
+  expect(tried.mock.calls.length * size).toBeLessThanOrEqual(PROGRAM_SIZE_MAX)
   tried.mockRestore()
 })
 

@@ -7,12 +7,12 @@ interface BufferedIntent {
 }
 
 /**
- * The maximum number of stored intents. It limits memory, since a peer can invent names. The oldest
- * intent is deleted first.
+ * The maximum number of buffered intents. A limit is needed because a peer can send intents for made-up
+ * names. When the buffer is full, the oldest intent is deleted.
  */
 const INTENTS_MAX = 8192
 
-/** Keeps join and leave messages about members that memberlist has not reported yet. */
+/** Buffers intents (join and leave messages) about members that memberlist hasn't reported yet. */
 export class IntentBuffer {
   readonly #intents = new Map<string, BufferedIntent>()
 
@@ -20,7 +20,11 @@ export class IntentBuffer {
     return this.#intents.get(node)
   }
 
-  /** Stores an intent unless a newer one is stored. @returns whether it was stored */
+  /**
+   * Stores an intent, unless the buffer already has one for this node with the same or a later Lamport
+   * time.
+   * @returns true if the intent was stored
+   */
   add(node: string, kind: 'join' | 'leave', ltime: LTime, nowMs: number): boolean {
     const stored = this.#intents.get(node)
     if (stored !== undefined && ltime <= stored.ltime) return false

@@ -12,15 +12,19 @@ const EXPRESSION_CHARS_MAX = 1024
 export const PROGRAM_SIZE_MAX = 4000
 
 /**
- * A regular expression in RE2's syntax, as in Serf. The time to match grows linearly with the
- * text. With JavaScript's RegExp, the expression `^(a+)+$` could block this agent for years.
+ * A regular expression in RE2 syntax, as used by Serf. Matching takes time linear in the length of the
+ * input. JavaScript's `RegExp` has no such guarantee: an expression like `^(a+)+$` could block the
+ * agent for years.
  */
 export class LinearRegex {
   readonly #compiled: RE2JS
-  /** The size of the compiled expression. The time to match grows with it. */
+  /** The size of the compiled expression. Larger expressions take longer to match. */
   readonly size: number
 
-  /** @throws ExpressionRefusedError */
+  /**
+   * Compiles the expression.
+   * @throws ExpressionRefusedError if the expression is malformed or too large
+   */
   constructor(expression: string) {
     if (expression.length > EXPRESSION_CHARS_MAX)
       throw new ExpressionRefusedError('the expression is too long')
@@ -45,15 +49,24 @@ export class LinearRegex {
  * could take most of a second.
  */
 const ESTIMATED_SIZE_MAX = 4 * PROGRAM_SIZE_MAX
-/** A character class, an escaped character, a repetition `{n,m}` or a single character. */
+/**
+ * Matches one token of a regular expression: a character class, an escaped character, a repetition
+ * `{n,m}` or a single character.
+ */
 const PIECE = /\[\^?\]?(?:\[:\w*:\]|\\.|[^\]\\])*\]|\\.|\{(\d+)(?:,(\d*))?\}|./gs
 
-/** Estimates the size of the compiled expression. Nested repetitions multiply. */
+/**
+ * Estimates the size of the compiled expression without compiling it. The counts of nested repetitions
+ * are multiplied.
+ */
 function estimateSize(expression: string): number {
-  /** For each open group, the size of what is before the group. */
+  /** For each open group, the size of everything that precedes the group. */
   const sizesBeforeGroup: number[] = []
   let size = 0
-  /** The size of the last piece or group. Not in `size` yet: a repetition can follow. */
+  /**
+   * The size of the latest token or group. It isn't added to `size` yet, because a repetition may
+   * follow and multiply it.
+   */
   let lastSize = 0
   for (const [piece, min, max] of expression.matchAll(PIECE)) {
     if (min !== undefined) {

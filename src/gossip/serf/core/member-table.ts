@@ -9,27 +9,35 @@ import type { MemberStatus, SerfMember } from '../member.ts'
 import { decodeTags } from '../tags.ts'
 
 interface TableTiming {
-  /** A failed member is removed after this time. Until then, this node tries to reach it. */
+  /**
+   * How long a failed member stays in the table. During that time, this node keeps trying to reach it.
+   */
   readonly reconnectTimeoutMs: number
-  /** A member that left is removed after this time. */
+  /** How long a member that has left stays in the table. */
   readonly tombstoneTimeoutMs: number
-  /** A leaving member is pruned only after this time, so that it can finish its leave. */
+  /** How long to wait before pruning a member that is still leaving, so that it can finish leaving. */
   readonly pruneDelayMs: number
 }
 
 const INTENT_TIMEOUT_MS = 5 * 60_000
-/** So many members that have failed or left are kept also in a full table. */
+/**
+ * The number of failed or left members that the table always has room for, even if it is otherwise
+ * full.
+ */
 const GONE_MEMBERS_MIN = 250
 
 export interface IntentOutcome {
   readonly effects: SerfEffect[]
-  /** False if the intent is old or was refuted. Accepted intents are gossiped further. */
+  /**
+   * False if the intent is outdated or was refuted. Only accepted intents are gossiped on to other
+   * members.
+   */
   readonly isAccepted: boolean
 }
 
 /**
- * The table of all Serf members. memberlist reports which members are reachable. Intents (join and
- * leave messages) report which members leave on purpose.
+ * The table of all Serf members. It combines two sources: memberlist reports which members are
+ * reachable, and intents (join and leave messages) say which members are leaving on purpose.
  */
 export class MemberTable {
   readonly #self: string
@@ -43,8 +51,8 @@ export class MemberTable {
   readonly #pruneAtMs = new Map<string, number>()
   readonly #damper = new FlapDamper()
   /**
-   * Maps each held member to the end of its hold. A held member is flapping: it has returned, but keeps
-   * the status `failed`.
+   * The time at which each held member is released. A held member is one that has recovered, but keeps
+   * the status `failed` for a while because it is flapping.
    */
   readonly #heldUntilMs = new Map<string, number>()
 
@@ -110,7 +118,10 @@ export class MemberTable {
     return { effects, isAccepted: true }
   }
 
-  /** Removes old intents, and members that failed or left long ago, or for which there is no room. */
+  /**
+   * Removes expired intents, and members that failed or left long ago. If there are too many failed or
+   * left members, the oldest of them are removed early.
+   */
   reap(nowMs: number): SerfEffect[] {
     this.#intents.expire(nowMs - INTENT_TIMEOUT_MS)
     const effects: SerfEffect[] = []
@@ -124,8 +135,8 @@ export class MemberTable {
       const { status, goneAtMs } = member
       const timeoutMs = status === 'left' ? tombstoneTimeoutMs : reconnectTimeoutMs
       if (isGone(member) && nowMs - goneAtMs > timeoutMs) effects.push(this.#remove(member))
-      // The number of flaps falls with time, but not for a held member, to show why it is
-      // held.
+      // Let the flap count decay over time. A held member keeps its count, because the count shows why
+      // the member is held.
       else if (member.flaps !== undefined && member.isHeld !== true)
         this.#update(member, { flaps: this.#flaps(member.name, nowMs) })
     }
@@ -133,14 +144,15 @@ export class MemberTable {
   }
 
   /**
-   * Removes the leaving members that are due for pruning. Also marks a flapping member as alive when
-   * its time in `#heldUntilMs` is over.
+   * Removes the members that are due to be pruned, and marks flapping members as alive once their hold
+   * has expired.
    */
   tick(nowMs: number): SerfEffect[] {
     const effects: SerfEffect[] = []
     for (const name of takeDue(this.#pruneAtMs, nowMs)) {
       const member = this.#members.get(name)
-      // Serf also removes a member that still answers. Nothing would bring that member back.
+      // Unlike Serf, don't remove a member that still responds, because nothing would add it to the
+      // table again.
       if (member !== undefined && isGone(member)) effects.push(this.#remove(member))
     }
     for (const name of takeDue(this.#heldUntilMs, nowMs)) {
@@ -158,8 +170,8 @@ export class MemberTable {
   }
 
   /**
-   * Picks a random failed member to join again, or often none. All nodes do this, and together they
-   * should try each failed member only about once per interval.
+   * Picks at most one random failed member to rejoin. Because every node does this, a node often picks
+   * none, so that the cluster as a whole tries each failed member about once per interval.
    */
   rejoinFailedMember(random: Random): SerfEffect[] {
     const failed = this.#unreachable()
@@ -171,9 +183,10 @@ export class MemberTable {
   }
 
   /**
-   * Picks a failed member to ping. Serf has no such ping, only `rejoinFailedMember`. So Serf takes 12
-   * to 54 s to find a balancer that has restarted without its saved state.
-   * @param counter grows by 1 with each call, so that the failed members are pinged in turn
+   * Picks a failed member to ping. Serf has no such ping and relies only on the equivalent of
+   * `rejoinFailedMember`, so it takes 12 to 54 s to find a load balancer that restarted without its
+   * saved state.
+   * @param counter must increase by 1 with each call, so that the failed members are pinged in turn
    */
   pingFailedMember(counter: number): SerfEffect[] {
     const failed = this.#unreachable()
@@ -183,8 +196,8 @@ export class MemberTable {
   }
 
   /**
-   * Returns the failed members that are really unreachable. A member with `isHeld` is left out: it has
-   * returned, and keeps the status `failed` only because it flaps.
+   * Returns the failed members that really are unreachable. This excludes members with `isHeld`, which
+   * have recovered and only keep the status `failed` because they are flapping.
    */
   #unreachable(): SerfMember[] {
     return [...this.#failed.values()].filter(member => member.isHeld !== true)
@@ -205,27 +218,30 @@ export class MemberTable {
     return [...effects, memberEvent('member-join', member)]
   }
 
-  /** Handles a member that memberlist has lost: if it was not leaving, it has failed. */
+  /**
+   * Handles memberlist's report that a member is gone. If the member was leaving, it has now left.
+   * Otherwise, it has failed.
+   */
   #handleLost(known: SerfMember, nowMs: number): SerfEffect[] {
     const wasHeld = this.#heldUntilMs.delete(known.name)
     if (known.status === 'leaving')
       return [memberEvent('member-leave', this.#update(known, { status: 'left', goneAtMs: nowMs }))]
-    if (known.status !== 'alive' && !wasHeld) return [] // it was lost before
+    if (known.status !== 'alive' && !wasHeld) return [] // the member had already failed or left
     this.#damper.recordFailure(known.name, nowMs)
     const flaps = this.#flaps(known.name, nowMs)
     const member = this.#update(known, { status: 'failed', goneAtMs: nowMs, flaps })
     if (!wasHeld) return [memberEvent('member-failed', member)]
-    // A held member already counted as failed, so there is no second `member-failed`.
+    // A held member was already reported as failed, so don't emit a second `member-failed` event.
     return [{ kind: 'member-changed', member: this.#update(member, { isHeld: false }) }]
   }
 
-  /** Returns how often a member has failed recently. Undefined if it was at most once. */
+  /** Returns how many times a member has failed recently, or undefined if it failed at most once. */
   #flaps(name: string, nowMs: number): number | undefined {
     const flaps = Math.floor(this.#damper.penalty(name, nowMs))
     return flaps > 1 ? flaps : undefined
   }
 
-  /** Holds a flapping member that has returned: it counts as failed for another `holdMs`. */
+  /** Keeps a flapping member that has just recovered in the status `failed` for another `holdMs`. */
   #hold(known: SerfMember, reported: Member, holdMs: number, nowMs: number): SerfEffect[] {
     this.#heldUntilMs.set(known.name, nowMs + holdMs)
     const { fields, effects } = fieldsOf(reported)
@@ -246,7 +262,10 @@ export class MemberTable {
     return [...effects, memberEvent('member-update', member)]
   }
 
-  /** Applies a leave message: a member that answers is now leaving, and a failed member has left. */
+  /**
+   * Applies a leave message. A member that still responds becomes `leaving`, and a failed member
+   * becomes `left`.
+   */
   #applyLeave(member: SerfMember): SerfEffect[] {
     const wasHeld = this.#heldUntilMs.delete(member.name)
     if (member.status === 'alive' || wasHeld) {
@@ -287,7 +306,10 @@ export class MemberTable {
   }
 }
 
-/** True if memberlist has lost the member. */
+/**
+ * Returns true if the member has left or failed. A held member doesn't count, because it is reachable
+ * again.
+ */
 function isGone({ status, isHeld }: SerfMember): boolean {
   return status === 'left' || (status === 'failed' && isHeld !== true)
 }
@@ -302,7 +324,10 @@ function memberEvent(kind: MemberEventKind, member: SerfMember): SerfEffect {
   return { kind: 'event', event: { kind, members: [member] } }
 }
 
-/** Returns the fields that memberlist knows, and a warning if the tags are malformed. */
+/**
+ * Converts a memberlist member to the corresponding fields of a `SerfMember`. `effects` contains a
+ * warning if the member's tags are malformed.
+ */
 function fieldsOf({ name, addr, ip, port, meta, vsn }: Member) {
   const { tags, isValid } = decodeTags(meta)
   const [protocolMin, protocolMax, protocolCur, delegateMin, delegateMax, delegateCur] = vsn

@@ -6,8 +6,8 @@ import { type SerfMember, STATUSES } from '../member.ts'
 import { decodeSerfMessage, encodeSerfMessage } from '../messages.ts'
 
 /**
- * Encodes a vote on which of two nodes keeps their common name.
- * @param member the member that the voter knows by this name, if any
+ * Encodes this node's vote on which of two nodes with the same name may keep the name.
+ * @param member the member that this node knows under that name, if any
  */
 export function encodeVote(member: SerfMember | undefined): Uint8Array {
   const vote = member && { ...member, status: STATUSES.indexOf(member.status) }
@@ -15,9 +15,9 @@ export function encodeVote(member: SerfMember | undefined): Uint8Array {
 }
 
 /**
- * Counts the votes when another node, the rival, has this node's name (Serf's conflict query).
- * Each voter sends the address that it knows for the name. This node keeps the name if most
- * voters send this node's address.
+ * Counts the votes in a name conflict, in which another node (the rival) has the same name as this
+ * node. As in Serf's conflict query, each voter responds with the address that it knows for the name.
+ * This node keeps the name if a majority responds with this node's address.
  */
 export class NameVote {
   readonly #name: string
@@ -44,7 +44,7 @@ export class NameVote {
     this.#isRivalAlive = true
   }
 
-  /** A log line that says why the vote has no result. Undefined if there is a result. */
+  /** A log message that explains why the vote is undecided, or undefined if the vote has a result. */
   get undecidedReason(): string | undefined {
     if (!this.#isRivalAlive)
       return 'another node with the same name is not responding; this node keeps the name'
@@ -54,9 +54,9 @@ export class NameVote {
   }
 
   /**
-   * Returns an event if this node has lost its name. If the vote has no result, this node keeps its
-   * name. A Serf agent can stop in that case, so anyone can stop it by starting a node with the same
-   * name.
+   * Returns a `conflict-lost` event if this node lost the vote. If the vote is undecided, this node
+   * keeps its name. A Serf agent may exit in that case, which lets anyone stop it by starting a node
+   * with the same name.
    */
   eventIfLost(): ConflictLostEvent | undefined {
     if (this.undecidedReason !== undefined || this.#votesForUs > this.#votes / 2) return undefined

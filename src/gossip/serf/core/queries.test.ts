@@ -43,8 +43,8 @@ function member(name: string, last: number, protocolMax: number, role: string): 
 }
 
 /**
- * A core for the member `self`, a web server, in a cluster with others. By default all members can
- * relay messages.
+ * Returns a `SerfCore` for the member `self`, which has the role `web`, in a cluster with the members
+ * `others`. By default, every member's protocol version supports relaying messages.
  */
 function core(
   others: readonly string[] = [],
@@ -182,7 +182,8 @@ test('a timeout of years is shortened to 104 days, the longest that a JavaScript
   c.queries.send({ name: 'q', payload: NONE, timeoutMs: 9.2e12 }, 0)
   expect(gossiped(c)).toMatchObject([{ type: 'query', timeoutNs: Number.MAX_SAFE_INTEGER }])
   const years = Buffer.from(encodeSerfMessage({ ...asked, timeoutNs: Number.MAX_SAFE_INTEGER }))
-  years.fill(0x7f, years.length - 8, years.length - 7) // the last field is the timeout: eight bytes
+  // The timeout is the last field of the message, and is eight bytes long.
+  years.fill(0x7f, years.length - 8, years.length - 7)
   expect(delivered(c.receive(years, 0)).message.timeoutNs).toBe(Number.MAX_SAFE_INTEGER)
 })
 

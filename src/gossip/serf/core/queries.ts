@@ -24,7 +24,7 @@ export interface QueriesConfig {
   readonly gossipIntervalMs: number
   readonly queryBytesMax: number
   readonly queryResponseBytesMax: number
-  /** Returns the wall clock, which limits the Lamport times. */
+  /** Returns the wall-clock time, from which the highest acceptable Lamport time is derived. */
   readonly wallMs: () => number
 }
 
@@ -33,20 +33,29 @@ export interface QueriesConfig {
  */
 const QUERY_TIMEOUT_MULT = 16
 /**
- * When two nodes have the same name, a query asks the members to vote. This node waits for this
- * fraction of the query's timeout before it votes. Meanwhile, memberlist can notice that one of the two
- * nodes is dead, for example because its container was replaced.
+ * The fraction of a name conflict query's timeout that this node waits before it votes. The delay gives
+ * memberlist time to notice that one of the two conflicting nodes is dead, for example because its
+ * container was replaced.
  */
 const VOTE_DELAY_SHARE = 0.8
-/** A vote waits at most this long, whatever timeout its query has. */
+/** The maximum delay before this node votes, regardless of the query's timeout. */
 const VOTE_DELAY_MS_MAX = 60_000
-/** Maximum number of votes that wait to be sent. Further requests are ignored. */
+/** The maximum number of votes that can be waiting to be sent. Further requests to vote are ignored. */
 const PLANNED_VOTES_MAX = 64
-/** Minimum timeout of a query for votes. The voters need time to notice a dead node. */
+/**
+ * The minimum timeout for the query that asks members to vote on a name conflict, because the voters
+ * need time to notice a dead node.
+ */
 const NAME_VOTE_MS_MIN = 5_000
-/** A query is gossiped for its timeout, and at least this long. */
+/**
+ * The minimum time for which a query is gossiped. A query with a longer timeout is gossiped until it
+ * times out.
+ */
 const GOSSIP_MS_MIN = 2_000
-/** If a vote on this node's name has no result, the next vote waits at least this long. */
+/**
+ * How long to wait before starting another vote on this node's name, if the previous vote was
+ * undecided.
+ */
 const NAME_VOTE_PAUSE_MS = 30_000
 /** The lowest version of memberlist's protocol that a member must support to relay messages. */
 const RELAY_PROTOCOL_MIN = 5
@@ -57,20 +66,23 @@ interface SentQuery {
   readonly acknowledgedBy: Set<string>
   readonly respondedBy: Set<string>
   /**
-   * The maximum size of `acknowledgedBy` and of `respondedBy`. The limit is needed, because a peer can
-   * invent names.
+   * The maximum number of names in each of `acknowledgedBy` and `respondedBy`. A limit is needed
+   * because a peer can respond under made-up names.
    */
   readonly responsesMax: number
 }
 
-/** A vote that this node will send, because two other nodes have the same name. */
+/** A vote that this node is going to cast in a name conflict between two other nodes. */
 interface PlannedVote {
   readonly query: ReceivedQuery
   readonly name: string
   readonly dueMs: number
 }
 
-/** Handles queries as Serf 0.10 does. Queries are gossiped, responses are not. */
+/**
+ * Sends and receives queries, as Serf 0.10 does. Queries are gossiped, whereas responses go directly to
+ * the query's sender.
+ */
 export class Queries {
   readonly clock: LamportClock
   readonly queue = new BroadcastQueue()
@@ -79,7 +91,10 @@ export class Queries {
   readonly #random: Random
   readonly #seen = new SeenQueries()
   readonly #sent = new Map<LTime, SentQuery>()
-  /** Queries with a lower time were sent before the restart, so they are not delivered. */
+  /**
+   * The lowest Lamport time of a query that is still delivered. Earlier queries were sent before this
+   * node restarted.
+   */
   #ltimeMin: LTime = 0
   /** The running vote on this node's name, if any. */
   #nameVote: NameVote | undefined
@@ -93,14 +108,18 @@ export class Queries {
     this.#random = random
   }
 
-  /** Restores the clock from a snapshot. Queries up to this time are not delivered again. */
+  /**
+   * Restores the Lamport clock from Serf's snapshot file. Queries up to this time aren't delivered
+   * again.
+   */
   restore(ltime: LTime): void {
     if (this.clock.witness(ltime)) this.#ltimeMin = ltime + 1
   }
 
   /**
    * Sends a query to the cluster, and also handles it on this node.
-   * @throws MessageTooLargeError; SerfStateError if this node is not in its own member list yet
+   * @throws MessageTooLargeError if the encoded query is too large, or SerfStateError if this node
+   *   isn't in its own member list yet
    */
   send(params: QueryParams, nowMs: number) {
     const self = this.#members.get(this.#config.name)
@@ -125,7 +144,7 @@ export class Queries {
     return { ltime, id, deadlineMs, effects }
   }
 
-  /** Ignores further responses to a query of this node. */
+  /** Stops accepting responses to a query that this node sent. */
   end(ltime: LTime): void {
     this.#sent.delete(ltime)
   }
@@ -151,7 +170,10 @@ export class Queries {
     this.#nameVote?.setRivalAlive()
   }
 
-  /** Gossips a query, and delivers it if its filters match this node. */
+  /**
+   * Handles an incoming query: queues it for further gossip, and delivers it if its filters match this
+   * node.
+   */
   receive(message: QueryMessage, body: Uint8Array, nowMs: number): SerfEffect[] {
     const { ltime, name } = message
     if (!this.clock.witness(ltime)) return tooFarAhead(message.type, ltime)
@@ -159,7 +181,8 @@ export class Queries {
     if (ltime < this.clock.time() - LTIMES_REMEMBERED)
       return [warning('ignored a query that is too old', { name, ltime })]
     if (!this.#seen.add(ltime, message.id)) return []
-    // Unlike in Serf, a query expires. Otherwise the drains of fifty services fill gossip for minutes.
+    // Unlike in Serf, queued queries expire. Otherwise, the queries for draining fifty services would
+    // fill up the gossip packets for minutes.
     this.queue.dropExpired(nowMs)
     const untilMs = nowMs + Math.max(GOSSIP_MS_MIN, message.timeoutNs / 1e6)
     if ((message.flags & QueryFlag.noBroadcast) === 0)
@@ -168,13 +191,13 @@ export class Queries {
     if (!filtersMatch(message.filters, this.#config.name, tags)) return []
     const wantsAck = (message.flags & QueryFlag.ack) !== 0
     const ack = wantsAck ? this.#answer(message, new Uint8Array(0), QueryFlag.ack, nowMs) : []
-    // A copy, because `addr` and `payload` are views of the packet.
+    // Copy `addr` and `payload`, because they are views into the packet's buffer.
     const copy = { ...message, addr: message.addr.slice(), payload: message.payload.slice() }
     const deadlineMs = nowMs + message.timeoutNs / 1e6
     return [...ack, ...this.#deliver({ message: copy, deadlineMs, hasResponded: false }, nowMs)]
   }
 
-  /** Handles an ack or a response to a query of this node. */
+  /** Handles an ack or a response to a query that this node sent. */
   receiveResponse(message: QueryResponse, nowMs: number): SerfEffect[] {
     const query = this.#sent.get(message.ltime)
     if (query === undefined || query.id !== message.id || nowMs > query.deadlineMs) return []
@@ -188,7 +211,11 @@ export class Queries {
     return [{ kind: 'query-response', ltime: message.ltime, response }]
   }
 
-  /** @throws MessageTooLargeError or ResponseRefusedError */
+  /**
+   * Sends this node's response to a query.
+   * @throws MessageTooLargeError if the response is too large, or ResponseRefusedError if the query
+   *   already got a response or its deadline has passed
+   */
   respond(query: ReceivedQuery, payload: Uint8Array, nowMs: number): SerfEffect[] {
     if (!this.responseFits(query.message, payload))
       throw new MessageTooLargeError(
@@ -231,7 +258,9 @@ export class Queries {
     return Math.min(...deadlinesMs, ...this.#plannedVotes.map(({ dueMs }) => dueMs))
   }
 
-  /** Counts the members that can answer, including this node and leaving members. */
+  /**
+   * Counts the members that can respond to a query, including this node and members that are leaving.
+   */
   #countReachable(): number {
     return Math.max(1, this.#members.count('alive') + this.#members.count('leaving'))
   }
@@ -244,8 +273,8 @@ export class Queries {
   #deliver(query: ReceivedQuery, nowMs: number): SerfEffect[] {
     const { name, ltime, payload } = query.message
     if (!name.startsWith('_serf_')) return [{ kind: 'query', query }]
-    // The effect `query` also writes the Lamport time to the snapshot. Internal queries do not
-    // have this effect.
+    // An ordinary query's Lamport time is saved in Serf's snapshot file as part of its `query` effect.
+    // Internal queries don't emit that effect, so their time must be saved explicitly.
     const saveTime: SerfEffect = { kind: 'save-query-time', ltime }
     if (name === '_serf_ping') return [saveTime]
     if (name === '_serf_conflict') return [saveTime, ...this.#planVote(query, nowMs)]
@@ -255,7 +284,7 @@ export class Queries {
 
   #planVote(query: ReceivedQuery, nowMs: number): SerfEffect[] {
     const name = Buffer.from(query.message.payload).toString()
-    if (name === this.#config.name) return [] // a candidate does not vote
+    if (name === this.#config.name) return [] // don't vote in a conflict about this node's own name
     if (this.#plannedVotes.length >= PLANNED_VOTES_MAX)
       return [
         warning('ignored a request to vote on a name conflict, because too many votes are pending', {
@@ -291,7 +320,8 @@ export class Queries {
 
   #answer(query: QueryMessage, payload: Uint8Array, flags: number, nowMs: number): SerfEffect[] {
     const response = this.#createResponse(query, payload, flags)
-    // Not sent over the network, because a node may be unable to reach its own address.
+    // Handle the response to this node's own query locally, because a node may be unable to reach its
+    // own address.
     if (this.#isOwn(query)) return this.receiveResponse(response, nowMs)
     const body = encodeSerfMessage(response)
     const to = addressOf(query.addr, query.port)
@@ -305,8 +335,8 @@ export class Queries {
   }
 
   /**
-   * True if this node has sent the query. Also compares the address, because another node can have the
-   * same name.
+   * Returns true if this node sent the query. The address is compared as well as the name, because
+   * another node may have the same name.
    */
   #isOwn({ sourceNode, addr, port }: QueryMessage): boolean {
     const self = this.#members.get(this.#config.name)
@@ -314,8 +344,8 @@ export class Queries {
   }
 
   /**
-   * Also sends a response through `relayFactor` other members. Does nothing if the cluster has fewer
-   * other members than that.
+   * Sends additional copies of a response through `relayFactor` other members. Does nothing if the
+   * cluster doesn't have that many other members.
    */
   #relay(query: QueryMessage, inner: Uint8Array): SerfEffect[] {
     const { addr, port, sourceNode, relayFactor } = query

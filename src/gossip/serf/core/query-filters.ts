@@ -13,7 +13,10 @@ import { type Tags, tagValue } from '../tags.ts'
 const FilterType = { node: 0, tag: 1 } as const
 const tagFilter = wire.record({ tag: ['Tag', wire.text], expression: ['Expr', wire.text] })
 
-/** Encodes one filter with all node names, then one for each tag, as Serf does. */
+/**
+ * Encodes a query's filters as Serf does: one filter that lists all the node names, followed by one
+ * filter for each tag.
+ */
 export function encodeFilters({ nodes = [], tags = {} }: QueryFilters): Uint8Array[] {
   const nodeFilters = nodes.length === 0 ? [] : [encodeMsgpack(nodes, 'old', FilterType.node)]
   const tagFilters = Object.entries(tags).map(([tag, expression]) =>
@@ -23,14 +26,14 @@ export function encodeFilters({ nodes = [], tags = {} }: QueryFilters): Uint8Arr
 }
 
 /**
- * The maximum number of filters in a query. It limits the CPU time for a hostile query. No real agent
- * sends so many filters.
+ * The maximum number of filters in a query, which bounds the CPU time that a hostile query can use. No
+ * real agent sends this many.
  */
 const FILTERS_MAX = 128
 
 /**
- * Tells whether all filters match a member. A malformed filter matches no member. This
- * includes a filter of zero bytes, which crashes Serf.
+ * Returns true if all filters match the member with this name and these tags. A malformed filter never
+ * matches. That includes an empty filter, which crashes Serf.
  */
 export function filtersMatch(filters: readonly Uint8Array[], name: string, tags: Tags): boolean {
   const budget = { size: PROGRAM_SIZE_MAX }
@@ -38,8 +41,9 @@ export function filtersMatch(filters: readonly Uint8Array[], name: string, tags:
 }
 
 /**
- * True if one filter matches the member.
- * @param budget the remaining total size for compiled expressions. It limits the CPU time
+ * Returns true if a single filter matches the member.
+ * @param budget the total size that the query's remaining compiled expressions may have, which bounds
+ *   the CPU time. A tag filter deducts its size from the budget.
  */
 function matches(filter: Uint8Array, name: string, tags: Tags, budget: { size: number }): boolean {
   try {

@@ -2,7 +2,7 @@ import { sameBytes } from '../../memberlist/index.ts'
 import type { LTime } from '../lamport.ts'
 import type { RecentEvents } from '../messages.ts'
 
-/** Events and queries are remembered for this many Lamport times, as in Serf. */
+/** Events and queries are remembered for this many ticks of their Lamport clock, as in Serf. */
 export const LTIMES_REMEMBERED = 512
 /** The largest user event that Serf allows. */
 export const USER_EVENT_BYTES_MAX = 9216
@@ -11,26 +11,41 @@ export const USER_EVENT_BYTES_MAX = 9216
  * queries.
  */
 const PER_TIME_MAX = 256
-/** Maximum size of all remembered events, because each push/pull contains them. */
+/**
+ * The maximum total size of the remembered events. It is limited because every push/pull includes all
+ * of them.
+ */
 const EVENTS_BYTES_MAX = 2 * 1024 * 1024
-/** The most events that are remembered. To keep this limit, a small event counts as a larger one. */
+/**
+ * The maximum number of events that are remembered. This is enforced through the size limit, by
+ * counting each event as at least `EVENTS_BYTES_MAX / EVENTS_MAX` bytes.
+ */
 export const EVENTS_MAX = 2_048
 
 /** All events with the same Lamport time. Undefined if the slot is free. */
 type EventSlot = RecentEvents[number]
 
-/** Remembers recent user events, to deliver each once and to send them to new members. */
+/**
+ * Remembers recent user events, so that each event is delivered only once and can be passed on to new
+ * members.
+ */
 export class SeenEvents {
   readonly #slots = Array<EventSlot>(LTIMES_REMEMBERED).fill(undefined)
   #bytes = 0
-  /** Events up to this time count as seen. Otherwise each push/pull would deliver the dropped ones again. */
+  /**
+   * The latest Lamport time whose events were dropped to save space. Events up to this time count as
+   * seen, because each push/pull would otherwise deliver the dropped events again.
+   */
   #droppedLtime = -1
 
   get slots(): RecentEvents {
     return this.#slots
   }
 
-  /** @returns false if the event was seen before, or if too many have this Lamport time */
+  /**
+   * Records an event as seen.
+   * @returns false if the event was seen before, or if too many events have this Lamport time
+   */
   add(ltime: LTime, name: string, payload: Uint8Array): boolean {
     if (ltime <= this.#droppedLtime) return false
     const index = ltime % LTIMES_REMEMBERED
@@ -70,7 +85,10 @@ function bytesOf(slot: EventSlot): number {
 export class SeenQueries {
   readonly #slots: { readonly ltime: LTime; readonly ids: Set<number> }[] = []
 
-  /** @returns false if the query was seen before, or if too many have this Lamport time */
+  /**
+   * Records a query as seen.
+   * @returns false if the query was seen before, or if too many queries have this Lamport time
+   */
   add(ltime: LTime, id: number): boolean {
     const index = ltime % LTIMES_REMEMBERED
     const slot = this.#slots[index]

@@ -11,11 +11,14 @@ export class UserEvents {
   readonly queue = new BroadcastQueue()
   readonly #bytesMax: number
   readonly #seen = new SeenEvents()
-  /** Events with a lower time are from before the restart or join, and are not delivered. */
+  /**
+   * The lowest Lamport time of an event that is still delivered. Earlier events were sent before this
+   * node restarted or joined.
+   */
   #ltimeMin: LTime = 0
 
   /**
-   * @param bytesMax the size limit for the events that this node sends. It is checked before and after
+   * @param bytesMax the size limit for events that this node sends, which applies both before and after
    *   encoding
    */
   constructor(bytesMax: number, wallMs: () => number) {
@@ -23,7 +26,10 @@ export class UserEvents {
     this.#bytesMax = bytesMax
   }
 
-  /** Restores the clock from a snapshot. Events up to this time are not delivered again. */
+  /**
+   * Restores the Lamport clock from Serf's snapshot file. Events up to this time aren't delivered
+   * again.
+   */
   restore(ltime: LTime): void {
     if (this.clock.witness(ltime)) this.#ltimeMin = ltime + 1
   }
@@ -32,9 +38,12 @@ export class UserEvents {
     this.#ltimeMin = Math.max(this.#ltimeMin, ltime)
   }
 
-  /** @throws MessageTooLargeError */
+  /**
+   * Gossips a user event, and also delivers it on this node.
+   * @throws MessageTooLargeError if the event exceeds the size limit
+   */
   send(name: string, payload: Uint8Array, coalesce: boolean): SerfEffect[] {
-    // Both errors have the wording of Serf.
+    // Both error messages use Serf's wording.
     const problem = `exceeds configured limit of ${this.#bytesMax} bytes`
     if (Buffer.byteLength(name) + payload.length > this.#bytesMax)
       throw new MessageTooLargeError(`user event ${problem} before encoding`)
@@ -61,7 +70,10 @@ export class UserEvents {
     return [{ kind: 'event', event: { kind: 'user', name, payload, ltime, coalesce } }]
   }
 
-  /** Delivers the recent events that a peer has sent in a push/pull. Old ones are usual there, and cause no warning. */
+  /**
+   * Delivers the recent events that a peer sent in a push/pull. Warnings are suppressed, because it is
+   * normal for a push/pull to contain old events.
+   */
   merge(recent: RecentEvents): SerfEffect[] {
     const slots = recent.slice(0, LTIMES_REMEMBERED).filter(slot => slot !== undefined)
     const messages = slots.flatMap(({ ltime, events }) =>

@@ -1,9 +1,9 @@
 import { deferred } from '../../../base/tools/index.ts'
 
 /**
- * Lets joins run in parallel, because a join takes 10 s if an address does not answer. All running
- * joins share the flag `ignoresOldEvents` of `SerfCore`. So a join that needs a different value of this
- * flag waits until the running joins have ended.
+ * Runs joins in parallel where possible, because a join takes 10 s if an address doesn't respond. All
+ * running joins share the `ignoresOldEvents` flag of `SerfCore`, so a join that needs a different value
+ * for the flag waits until the running joins have finished.
  */
 export class JoinQueue {
   readonly #running = new Set<Promise<void>>()

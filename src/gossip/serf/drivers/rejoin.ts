@@ -1,21 +1,27 @@
 import { backoffMs, type Deps, shuffle, sleep } from '../../../base/tools/index.ts'
 
 interface ThisNode {
-  /** Never rejects. @returns whether the peer has answered */
+  /**
+   * Tries to join the peer at `address`. Never rejects.
+   * @returns true if the peer responded
+   */
   join(address: string): Promise<boolean>
   /** True if this node is not leaving and knows no other alive member. */
   isAlone(): boolean
 }
 
-/** This many peers are tried at the same time. A peer that does not answer takes 10 s. */
+/**
+ * How many peers are tried at the same time. They are tried in parallel because it takes 10 s to give
+ * up on a peer that doesn't respond.
+ */
 const PARALLEL_MAX = 8
-/** The pause after all peers were tried. */
+/** The backoff between two rounds of trying all peers. */
 const PAUSE = { minMs: 500, maxMs: 30_000 }
 
 /**
- * Tries to join the peers of the snapshot again and again, as long as this node is alone. Serf tries
- * each peer only once, which is not enough: after a power failure, all nodes start together, and every
- * attempt can come too early.
+ * Keeps trying to join the peers from Serf's snapshot file for as long as this node is alone. Serf
+ * tries each peer only once. That isn't enough after a power failure, when all nodes start together and
+ * every attempt may come before the peer is up.
  */
 export async function rejoin(
   addresses: readonly string[],

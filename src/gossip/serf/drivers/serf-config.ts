@@ -10,17 +10,17 @@ export const SERF_DEFAULTS = {
    * The version of Serf's protocol that this node announces: 4 or 5. It has no other effect.
    */
   protocol: 5,
-  /** Whether a node that left the cluster joins the peers of its snapshot after a restart. */
+  /** Whether a node that left the cluster rejoins the peers in its snapshot file after a restart. */
   rejoinAfterLeave: false,
   /** Time between two attempts to join a failed member. */
   reconnectIntervalMs: 30_000,
-  /** A failed member is removed after this time. */
+  /** How long a failed member stays in the member list. */
   reconnectTimeoutMs: DAY_MS,
-  /** A member that left is removed after this time. */
+  /** How long a member that has left stays in the member list. */
   tombstoneTimeoutMs: DAY_MS,
-  /** Time limit for gossiping a leave or new tags. */
+  /** The timeout for gossiping a leave message or new tags. */
   broadcastTimeoutMs: 5_000,
-  /** `leave` waits for this time before it resolves, so that the leave can spread. */
+  /** How long `leave` waits before it resolves, so that the leave message can spread. */
   leavePropagateDelayMs: 1_000,
   userEventBytesMax: 512,
   queryBytesMax: 1024,
@@ -31,19 +31,25 @@ export const SERF_DEFAULTS = {
 
 export interface SerfConfig extends Partial<typeof SERF_DEFAULTS> {
   readonly name: string
-  /** The address on which gossip listens. Port 0 takes any free port. */
+  /** The address on which gossip listens. Port 0 picks any free port. */
   readonly bind: Address
   readonly advertise?: Address | undefined
   readonly profile: Profile
-  /** At most 512 bytes when encoded. */
+  /** This node's tags, which must not exceed 512 bytes when encoded. */
   readonly tags: Tags
   readonly keyring?: Keyring | undefined
   /** The keyring file, which is written when a key query changes the keyring. */
   readonly keyringPath?: string | undefined
   readonly compress?: boolean | undefined
-  /** Serf's snapshot file. It keeps the peers and the Lamport times for a restart. */
+  /**
+   * The path of Serf's snapshot file, which preserves the known peers and the Lamport times across
+   * restarts.
+   */
   readonly snapshotPath?: string | undefined
-  /** True discards the snapshot's clocks and members. This start still tries to join these members. */
+  /**
+   * If true, the Lamport times and members in the snapshot file are discarded on startup. The node
+   * still tries to join those members until it is next restarted.
+   */
   readonly resetsSnapshot?: boolean
 }
 

@@ -20,7 +20,7 @@ async function started(name: string, more: Partial<SerfConfig> = {}): Promise<Se
   return serf
 }
 
-/** A peer that accepts connections and never sends anything. */
+/** Starts a peer that accepts connections but never sends anything. */
 async function silentPeer(): Promise<{ address: string; asked: Promise<unknown>; hangUp(): void }> {
   const sockets = new Set<Socket>()
   const hangUp = () => {
@@ -114,7 +114,7 @@ test('two nodes have the same name only if both answer, and not if a node has mo
   }
   const old = await join('moved')
   await until(() => portOf('moved') !== undefined)
-  await old.stop() // it does not leave, as after a power loss
+  await old.stop() // The node stops without leaving the cluster, as it would in a power loss.
   const moved = await join('moved')
   await until(() => {
     readAlerts()

@@ -31,22 +31,26 @@ import type { CompleteSerfConfig } from './serf-config.ts'
 import type { SnapshotFile } from '../snapshot/drivers/snapshot-file.ts'
 
 /**
- * The maximum number of `untrusted-packets` alerts. A public address receives packets from many
- * scanners.
+ * The maximum number of `untrusted-packets` alerts. The number is limited because a public address
+ * receives packets from many port scanners.
  */
 const UNTRUSTED_SHOWN_MAX = 3
 
-/** `alerts` lists a name conflict for this long after memberlist last reported it. */
+/** How long `alerts` keeps listing a name conflict after memberlist last reported it. */
 const CONFLICT_SHOWN_MS = 10 * 60_000
 const CONFLICTS_MAX = 32
 const KEY_QUERIES_MAX = 64
 /**
- * A node that has lost its name pings the winner. It takes the name back after this many unanswered pings
- * in a row, so not while the winner's agent only restarts.
+ * How a node that lost a name conflict pings the winner. The node only takes the name back after
+ * `unansweredMax` consecutive pings get no response, so that it doesn't do so while the winner's agent
+ * is merely restarting.
  */
 const RIVAL_PINGS = { pauseMs: 5_000, unansweredMax: 4 }
 
-/** This node's access to the cluster: members, tags, events and queries. `startSerf` creates it. */
+/**
+ * This node's interface to the cluster's members, tags, events and queries. Use `startSerf` to create
+ * it.
+ */
 export class Serf implements AsyncDisposable {
   readonly #config: CompleteSerfConfig
   readonly #deps: Deps
@@ -61,12 +65,15 @@ export class Serf implements AsyncDisposable {
     memberCount: () => this.memberlist.aliveCount(),
   })
   /**
-   * The last queued response to a key query. Key queries are answered one by one, since each can write
-   * the keyring file.
+   * The end of the promise chain that handles key queries. They are handled one at a time, because each
+   * of them may write the keyring file.
    */
   #lastKeyResponse: Promise<void> = Promise.resolve()
   #waitingKeyQueries = 0
-  /** Calls the listeners of `onChange` at the end of their pause. */
+  /**
+   * Notifies the `onChange` listeners of a postponed change, once the pause between notifications is
+   * over.
+   */
   readonly #changeTimer: TickTimer
   #changePauseEndMs = Number.NEGATIVE_INFINITY
   readonly #stopping = new AbortController()
@@ -74,19 +81,27 @@ export class Serf implements AsyncDisposable {
   #tags: Tags
   #extend = (member: SerfMember) => member
   readonly #tickTimer: TickTimer
-  /** The running joins. When the last one ends, the core stops ignoring old user events. */
+  /**
+   * The joins that are in progress. When the last of them finishes, `SerfCore` stops ignoring old user
+   * events.
+   */
   readonly #joins = new JoinQueue(() => (this.#core.ignoresOldEvents = false))
   #stopped: Promise<void> | undefined
   /**
-   * The name conflicts, by the name that two nodes use. The latest conflict is last. `rival` is the
-   * address of the node that is not in the member list.
+   * The confirmed name conflicts, keyed by the name that two nodes use and ordered from oldest to
+   * newest. `rival` is the address of the node that isn't in the member list.
    */
   readonly #conflicts = new Map<string, { readonly rival: string; readonly lastSeenMs: number }>()
-  /** The names with a possible conflict, while `#confirmConflict` pings both addresses. */
+  /**
+   * The names for which `#confirmConflict` is currently pinging both addresses, to find out whether the
+   * conflict is real.
+   */
   readonly #unconfirmedConflicts = new Set<string>()
-  /** The other node with this node's name, during the last vote. */
+  /** The address of the other node that claimed this node's name in the latest vote. */
   #rival: Address | undefined
-  /** The last time of each IP address whose push/pull had a Lamport clock that no cluster reaches. */
+  /**
+   * For each member's IP address, when it last sent a push/pull with an implausibly high Lamport time.
+   */
   readonly #poisonedAtMs = new Map<string, number>()
 
   constructor(
@@ -136,7 +151,11 @@ export class Serf implements AsyncDisposable {
     }
   }
 
-  /** Gossips through `memberlist`, and starts to join the snapshot's peers. @internal */
+  /**
+   * Starts gossiping through `memberlist`, and starts rejoining `peers`, which come from Serf's
+   * snapshot file.
+   * @internal
+   */
   start(memberlist: Memberlist, peers: readonly string[]): void {
     this.#memberlist = memberlist
     this.#scheduleTick()
@@ -174,8 +193,9 @@ export class Serf implements AsyncDisposable {
   }
 
   /**
-   * Lets one higher layer add what it knows to each member that `members` and `local` return.
-   * @returns a function that tells the listeners of `onChange` that this knowledge has changed
+   * Registers a function that adds a higher layer's data to each member that `members` and `local`
+   * return. Only one such function can be registered.
+   * @returns a function to call when that data changes, which notifies the `onChange` listeners
    */
   extendMembers(extend: (member: SerfMember) => SerfMember): () => void {
     this.#extend = extend
@@ -201,7 +221,7 @@ export class Serf implements AsyncDisposable {
   alerts(): SerfAlert[] {
     const alerts: SerfAlert[] = []
     const { name } = this.#config
-    // A lost vote on this node's name leads to `shutdown` without a call of `stop`.
+    // If the state is `shutdown` although `stop` wasn't called, this node lost the vote on its name.
     const hasLostName = this.state() === 'shutdown' && this.#stopped === undefined
     if (hasLostName) alerts.push({ code: 'name-clash', name, rival: this.#conflicts.get(name)?.rival })
     if (this.state() === 'alive') alerts.push(...this.#nameConflicts())
@@ -220,8 +240,9 @@ export class Serf implements AsyncDisposable {
   }
 
   /**
-   * Pings both addresses that claim a name, and records a conflict only if both answer. A host that has
-   * moved also appears with two addresses for a while, but its old address does not answer.
+   * Pings both addresses that claim a name, and records a conflict only if both respond. This rules out
+   * a host that has moved, which also appears with two addresses for a while, but doesn't respond at
+   * its old address.
    */
   async #confirmConflict(name: string, { ip, port }: Address, rival: Address): Promise<void> {
     const [memberlist, unconfirmed] = [this.#memberlist, this.#unconfirmedConflicts]
@@ -248,7 +269,7 @@ export class Serf implements AsyncDisposable {
   }
 
   /**
-   * Calls the listener for each event. Errors of the listener are logged.
+   * Calls `listener` for each event. If the listener throws, the error is logged.
    * @returns a function that removes the listener
    */
   onEvent(listener: (event: SerfEvent) => void): () => void {
@@ -261,18 +282,18 @@ export class Serf implements AsyncDisposable {
   }
 
   /**
-   * Joins the cluster through these addresses. The result lists the addresses that failed.
+   * Joins the cluster through the given addresses. Addresses that fail are listed in the result.
    * @param addresses `host`, `host:port` or `name/host:port`
-   * @throws SerfStateError after a leave
+   * @throws SerfStateError if this node is leaving, has left or has stopped
    */
   async join(addresses: readonly string[], options: JoinOptions = {}): Promise<JoinResult> {
     return this.#joins.run(options.ignoreOldEvents ?? false, () => this.#join(addresses, options))
   }
 
   /**
-   * Leaves the cluster gracefully. This node still answers probes until `stop`. If a broadcast times
-   * out, the leave continues, as in Serf 0.9.7.
-   * @throws SerfStateError while another leave runs or after `stop`
+   * Leaves the cluster gracefully. This node keeps responding to probes until `stop` is called. If a
+   * broadcast times out, the leave continues anyway, as in Serf 0.9.7.
+   * @throws SerfStateError if a leave is already in progress, or this node has stopped
    */
   async leave({ directTo = [] }: DirectOptions = {}): Promise<void> {
     if (this.#core.state === 'left') return
@@ -281,10 +302,11 @@ export class Serf implements AsyncDisposable {
       throw new SerfStateError('this node has stopped, so it cannot leave')
     this.#core.state = 'leaving'
     this.#snapshotFile?.append(this.#snapshotFile.snapshot.recordLeave())
-    void this.#snapshotFile?.flush(true) // the process may end soon
+    void this.#snapshotFile?.flush(true) // the process may exit soon
     const { name, broadcastTimeoutMs, leavePropagateDelayMs } = this.#config
     const delayMs = this.#core.hasAlivePeer() ? leavePropagateDelayMs : 0
-    // Sent before memberlist's leave message. Otherwise, this node would look failed.
+    // Send Serf's leave message before memberlist's, because the other members would otherwise consider
+    // this node failed.
     await this.#logErrors('timed out announcing that this node is leaving', () =>
       this.#broadcastLeave(name, { prune: false, directTo }),
     )
@@ -307,23 +329,29 @@ export class Serf implements AsyncDisposable {
   }
 
   /**
-   * @throws TagsTooLargeError before any change; MemberlistTimeoutError if gossip is too slow
+   * Replaces this node's tags, and waits until the new tags have been gossiped.
+   * @throws TagsTooLargeError if the tags are too large, in which case nothing changes, or
+   *   MemberlistTimeoutError if gossiping takes too long
    */
   async setTags(tags: Tags, { directTo = [] }: DirectOptions = {}): Promise<void> {
     const meta = encodeTags(tags)
     this.#tags = { ...tags }
-    if (this.state() === 'shutdown') return // for example after another node has won the name
+    if (this.state() === 'shutdown') return // for example, because this node lost a name conflict
     await this.memberlist.updateMeta(meta, { directTo, timeoutMs: this.#config.broadcastTimeoutMs })
   }
 
-  /** @throws MessageTooLargeError */
+  /**
+   * Sends a user event to all members, including this node.
+   * @throws MessageTooLargeError if the event exceeds the size limit
+   */
   async userEvent(name: string, payload: Uint8Array, coalesce = true): Promise<void> {
     this.#perform(this.#core.events.send(name, payload, coalesce))
   }
 
   /**
-   * @returns acknowledgements and responses as they arrive, until the deadline
-   * @throws MessageTooLargeError
+   * Sends a query to the cluster.
+   * @returns a feed of acks and responses, which ends at the query's deadline
+   * @throws MessageTooLargeError if the query exceeds the size limit
    */
   async query(params: QueryParams): Promise<Feed<ReceivedResponse>> {
     if (this.state() === 'shutdown') throw new SerfStateError('query after shutdown')
@@ -377,7 +405,10 @@ export class Serf implements AsyncDisposable {
     return result
   }
 
-  /** Resolves when gossip has sent the leave message often enough. */
+  /**
+   * Gossips a leave message for the member `name`, and resolves once the message has been sent the
+   * required number of times.
+   */
   async #broadcastLeave(
     name: string,
     options: { readonly prune: boolean; readonly directTo: readonly string[] },
@@ -445,7 +476,7 @@ export class Serf implements AsyncDisposable {
       case 'query-end':
         return this.#responseFeeds.get(effect.ltime)?.end()
       case 'poisoned-peer':
-        return // only `mergeState` knows the peer
+        return // handled in `mergeState`, which knows the peer's address
       case 'warning':
         return this.#deps.log.warn(effect.fields, effect.sentence)
     }
@@ -459,13 +490,16 @@ export class Serf implements AsyncDisposable {
   }
 
   /**
-   * Calls the listeners of `onChange`. They then get a pause that is as long as their work was, and
-   * changes in the pause make one call. Most listeners only start their work, so a crowd adds to the pause.
+   * Notifies the `onChange` listeners, with a rate limit. Each notification is followed by a pause as
+   * long as the listeners took to run, and all changes during the pause result in a single
+   * notification. Most listeners only start asynchronous work, which that time doesn't include, so the
+   * pause is extended in a very large cluster.
    */
   #reportChange(): void {
     const startMs = this.#nowMs()
     if (startMs < this.#changePauseEndMs) return this.#changeTimer.schedule(this.#changePauseEndMs)
-    // The pause begins now, because a listener can change this node's tags.
+    // Start the pause before notifying, because a listener may change this node's tags and so trigger
+    // another notification.
     this.#changePauseEndMs = startMs + crowdPauseMs(this.members())
     this.#changes.notify()
     this.#changePauseEndMs += 2 * (this.#nowMs() - startMs)
@@ -478,8 +512,9 @@ export class Serf implements AsyncDisposable {
   }
 
   /**
-   * Stays silent while the winner of the vote answers. Serf shuts down for good instead, but then
-   * whoever forges votes takes a host out until somebody restarts it.
+   * Pauses gossip after this node lost the vote on its name, and resumes once the winner stops
+   * responding. Serf shuts down permanently instead, which lets anyone who forges votes take a host out
+   * of the cluster until it is restarted.
    */
   async #waitForName({ name, responses, matching }: ConflictLostEvent): Promise<void> {
     const { clock, log } = this.#deps

@@ -9,8 +9,10 @@ import { SERF_DEFAULTS, type SerfConfig } from './serf-config.ts'
 import { SnapshotFile } from '../snapshot/drivers/snapshot-file.ts'
 
 /**
- * Starts a Serf agent without RPC. It then tries to join the peers of its snapshot.
- * @throws TagsTooLargeError, or memberlist's errors if it cannot listen
+ * Starts a Serf agent without an RPC server. The agent then tries in the background to rejoin the peers
+ * in its snapshot file.
+ * @throws TagsTooLargeError if the tags are too large, or memberlist's StartError if the agent can't
+ *   listen on its address
  */
 export async function startSerf(options: SerfConfig, deps: Deps, signal?: AbortSignal): Promise<Serf> {
   const config = { ...SERF_DEFAULTS, ...options }
@@ -40,14 +42,14 @@ export async function startSerf(options: SerfConfig, deps: Deps, signal?: AbortS
   if (keyring !== undefined && config.keyringPath !== undefined)
     await repairKeyringFile(config.keyringPath, keyring, deps.log)
   const serf = new Serf(config, deps, core, snapshotFile)
-  // The minimum, maximum and current version of memberlist's protocol, then those of Serf's.
+  // memberlist's minimum, maximum and current protocol version, followed by the same three for Serf.
   const versions = [1, 5, 2, 2, 5, protocol] as const
   const memberlist = await startMemberlist(
     { name, bind, advertise, profile, meta, versions, keyring, compress },
     { ...deps, delegate: serf.memberlistDelegate() },
     signal,
   )
-  scope.move() // from now on, `serf` closes the files
+  scope.move() // from here on, `serf` is responsible for closing the snapshot file
   serf.start(memberlist, peers)
   return serf
 }

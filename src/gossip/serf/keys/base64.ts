@@ -15,8 +15,9 @@ export function decodeBase64(text: string): Uint8Array {
   const validLength = VALID_START.exec(characters)?.[0].length ?? 0
   const rest = characters.slice(validLength)
   if (rest === '') return Buffer.from(characters, 'base64')
-  // Go reports the first invalid character. If there is none, Go reports the start of the
-  // incomplete group or, if only its second "=" is missing, the position after the first "=".
+  // Report the same error position as Go, which is that of the first invalid character. If all
+  // characters are valid, it is the start of the incomplete group, or the position after the first "="
+  // if only the second "=" is missing.
   const errorIndex = /^[^=]{2}=$/.test(rest) ? 3 : Math.max(0, rest.search(/[^A-Za-z0-9+/]/))
   throw new Base64Error(`illegal base64 data at input byte ${validLength + errorIndex}`)
 }

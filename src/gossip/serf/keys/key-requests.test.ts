@@ -20,7 +20,8 @@ function said(from: string, response: Partial<KeyResponse>): ReceivedResponse {
 }
 
 /**
- * A cluster of `members` members that gives these responses. `unread` says how many were not read.
+ * Simulates a cluster of `members` members that sends the given responses to a key query. In the
+ * result, `unread()` returns the number of responses that were not read.
  */
 function cluster(members: number, responses: readonly ReceivedResponse[]) {
   const asked: QueryParams[] = []
@@ -138,7 +139,7 @@ test('base64 is decoded as in Go, and errors name the same byte', () => {
   expect(decodeBase64(KEY)).toEqual(Buffer.from(KEY, 'base64'))
   expect(decodeBase64('')).toHaveLength(0)
   expect(decodeBase64('QU\nJD\r\n')).toEqual(Buffer.from('ABC'))
-  // As printed by the real `serf keys -install` (0.9.4) for the same texts.
+  // These are the offsets that the real `serf keys -install` (0.9.4) prints for the same strings.
   for (const [text, at] of [
     ['abc', 0],
     ['abcde', 4],

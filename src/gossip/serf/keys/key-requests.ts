@@ -26,7 +26,7 @@ interface Cluster {
   memberCount(): number
 }
 
-/** Sends key queries to all members. Queries that change keys run one after the other. */
+/** Sends key queries to all members. Queries that change the keys run one at a time. */
 export class KeyRequests {
   readonly #cluster: Cluster
   #lastChange: Promise<unknown> = Promise.resolve()
@@ -36,9 +36,10 @@ export class KeyRequests {
   }
 
   /**
-   * Resolves when all members have responded, or at the query's deadline. Never rejects.
-   * @param key in base64; empty for `list`
-   * @returns the summary. Its `error` is empty if every member has reported success
+   * Sends a key query to all members, and resolves once all have responded or the query's deadline has
+   * passed. Never rejects.
+   * @param key the key in base64, or an empty string for `list`
+   * @returns a summary of the responses, whose `error` is empty if every member reported success
    */
   send(operation: KeyOperation, key = ''): Promise<KeySummary & { readonly error: string }> {
     if (operation === 'list') return this.#send(operation, key)
@@ -80,7 +81,7 @@ export class KeyRequests {
 
 const KEY_RESPONSE_TYPE = 8
 
-/** Decodes a member's response to a key query. An invalid response becomes an error. */
+/** Decodes a member's response to a key query. A malformed response is returned as a failed result. */
 function decodeResponse(payload: Uint8Array): Pick<KeyResponse, 'result' | 'message' | 'keys'> {
   const response = ifValid(() => decodeSerfMessage(payload))
   if (response?.type === 'keyResponse') return response

@@ -9,12 +9,15 @@ import type { SerfMember } from '../member.ts'
 /** The parts of a join's result that the RPC reports. */
 export type RpcJoinResult = Pick<JoinResult, 'contacted' | 'errors'>
 
-/** Performs RPC requests. If a method rejects, the client gets the error message. */
+/**
+ * The agent's operations that the RPC server calls to carry out requests. If a method rejects, the
+ * client gets the error message.
+ */
 export interface RpcBackend {
   members(): readonly SerfMember[]
   /**
-   * Joins the cluster through these addresses. Resolves even if none answers: the result lists the
-   * errors.
+   * Joins the cluster through the given addresses. Resolves even if no address responds, in which case
+   * the result lists the errors.
    */
   join(addresses: readonly string[], options: { ignoreOldEvents: boolean }): Promise<RpcJoinResult>
   /** Leaves the cluster, but does not stop the agent. */
@@ -41,7 +44,9 @@ export interface RpcBackend {
    * @param key in base64; empty for `list`
    */
   keys(operation: KeyOperation, key: string): Promise<KeySummary & { readonly error: string }>
-  /** The log for the command `monitor`. If undefined, clients receive no lines. */
+  /**
+   * The source of log lines for the `monitor` command. If it is undefined, clients receive no lines.
+   */
   readonly logs?: RpcLogSource | undefined
 }
 

@@ -25,7 +25,7 @@ import {
 import type { RpcRequest } from './requests.ts'
 import { responseHeader } from './session.ts'
 
-/** Limits for one connection. No real client reaches them. */
+/** The limits for a single RPC connection. They are high enough that no real client reaches them. */
 const STREAMS_MAX = 64
 const SENT_QUERIES_MAX = 64
 const RECEIVED_QUERIES_MAX = 4096
@@ -33,8 +33,8 @@ const RECEIVED_QUERIES_MAX = 4096
 export interface Response {
   readonly bytes: Uint8Array
   /**
-   * The work that follows the response. Call it when `bytes` are in the send queue. For `leave`, call it
-   * only after they are sent.
+   * Work that must happen after the response, such as starting a stream. Call it once `bytes` are in
+   * the send queue. For `leave`, wait until the bytes have actually been sent.
    */
   readonly followUp?: () => void
 }
@@ -48,11 +48,14 @@ export class RpcDispatcher {
   readonly #clock: Clock
   readonly #log: Log
   readonly #push: Push
-  /** Maps the number of each `stream` request to its filters. */
+  /** The filters of each open stream, keyed by the sequence number of its `stream` request. */
   readonly #streams = new Map<Seq, readonly EventFilter[]>()
   /** The queries that the client can respond to, by handle. */
   readonly #receivedQueries = new Map<Seq, QueryEvent>()
-  /** The responses to the client's own queries, until their deadlines. */
+  /**
+   * The response feeds of the queries that the client sent. Each feed is kept until its query's
+   * deadline.
+   */
   readonly #sentQueries = new Set<RpcQueryResponses>()
   #monitorSeq: Seq | undefined
   #removeLogListener: (() => void) | undefined
@@ -69,9 +72,9 @@ export class RpcDispatcher {
   }
 
   /**
-   * Performs a request. If it fails, the response has the error.
-   * @throws ExpressionRefusedError for an invalid regular expression. Then close the
-   * connection
+   * Performs a request and returns its response. If the request fails, the response contains the error.
+   * @throws ExpressionRefusedError if the request has an invalid regular expression, in which case the
+   *   caller must close the connection
    */
   async perform(request: RpcRequest): Promise<Response> {
     const { seq } = request
@@ -165,7 +168,9 @@ export class RpcDispatcher {
     return { ...createResponse(seq), followUp }
   }
 
-  /** Stops the stream or the monitor that the request `startedSeq` has started. */
+  /**
+   * Stops the stream or monitor that was started by the request with the sequence number `startedSeq`.
+   */
   #stop(startedSeq: Seq): void {
     if (this.#monitorSeq === startedSeq) this.#endMonitor()
     this.#streams.delete(startedSeq)
@@ -183,7 +188,10 @@ export class RpcDispatcher {
     }
   }
 
-  /** Returns a handle, with which the client can respond until the query's deadline. */
+  /**
+   * Registers a received query, and returns the handle that the client can use to respond until the
+   * query's deadline.
+   */
   #createHandle(query: QueryEvent): number {
     const nowMs = this.#clock.nowMs()
     for (const [handle, { deadlineMs }] of this.#receivedQueries)
@@ -201,7 +209,7 @@ export class RpcDispatcher {
     try {
       await query.respond(payload)
     } catch (failure) {
-      // Serf's message has "key query" for every query.
+      // Keep Serf's wording, which says "key query" for every kind of query.
       throw new Error(`failed to respond to key query: ${messageOf(failure)}`, { cause: failure })
     }
   }
@@ -242,7 +250,11 @@ export class RpcDispatcher {
     return createResponse(seq, error, encodeRecord(record))
   }
 
-  /** Sends the latest log lines, then each new line. @param level the lowest level to send */
+  /**
+   * Handles the `monitor` command, which sends the recent log lines to the client and then each new
+   * line.
+   * @param level the lowest log level to send
+   */
   #startMonitor(seq: Seq, level: string): Response {
     const isWanted = logLineFilter(level)
     if (isWanted === undefined) return createResponse(seq, `Unknown log level: ${level.toUpperCase()}`)
@@ -274,7 +286,8 @@ export class RpcDispatcher {
       return
     }
     const dropped = this.#droppedCount
-    // Reset this first: if the client has a monitor, the warning calls `#pushRecord` again.
+    // Reset the count before logging, because if the client is monitoring the log, the warning causes
+    // another call to `#pushRecord`.
     this.#droppedCount = 0
     if (dropped > 0)
       this.#log.warn({ dropped }, 'an RPC client is reading again; some of its records were dropped')
@@ -297,7 +310,7 @@ async function answerAfter(seq: Seq, action: () => Promise<void>): Promise<Respo
   return createResponse(seq, await errorOf(action))
 }
 
-/** @returns the message of the action's error; empty if it has succeeded */
+/** Runs `action`, and returns its error message if it fails, or an empty string if it succeeds. */
 async function errorOf(action: () => Promise<void>): Promise<string> {
   try {
     await action()

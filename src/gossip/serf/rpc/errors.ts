@@ -1,13 +1,13 @@
 import { type Address, formatAddress, MusterError, messageOf } from '../../../base/tools/index.ts'
 
-/** An address on TCP, or the path of a unix socket. */
+/** The address of an RPC server: either a TCP address or the path of a Unix socket. */
 export type RpcTarget = Address | string
 
 export function formatTarget(target: RpcTarget): string {
   return typeof target === 'string' ? target : formatAddress(target)
 }
 
-/** No agent answers at the RPC address. No request was sent. */
+/** Thrown if no agent responds at the RPC address. No request was sent. */
 export class RpcUnreachableError extends MusterError {
   readonly code = 'RPC_UNREACHABLE'
 
@@ -27,13 +27,16 @@ export class RpcAuthError extends MusterError {
 }
 
 /**
- * The agent has refused the request, or could not perform it. The error message comes from the agent.
+ * Thrown if the agent refused a request or couldn't perform it. The error message comes from the agent.
  */
 export class RpcRefusedError extends MusterError {
   readonly code = 'RPC_REFUSED'
 }
 
-/** The connection ended before the response. Whether the request was performed is unknown. */
+/**
+ * Thrown if the connection was closed before the response arrived. The agent may or may not have
+ * performed the request.
+ */
 export class RpcClosedError extends MusterError {
   readonly code = 'RPC_CLOSED'
 
@@ -42,7 +45,9 @@ export class RpcClosedError extends MusterError {
   }
 }
 
-/** The response did not arrive in time. Whether the request was performed is unknown. */
+/**
+ * Thrown if the response didn't arrive in time. The agent may or may not have performed the request.
+ */
 export class RpcTimedOutError extends MusterError {
   readonly code = 'RPC_TIMED_OUT'
 

@@ -2,9 +2,9 @@
 const LEVELS: readonly string[] = ['TRACE', 'DEBUG', 'INFO', 'WARN', 'ERR']
 
 /**
- * Returns a function that accepts log lines of this level or a more severe one, and lines
- * without a level. A level stands in brackets, such as `[INFO]` (serf-rpc §4.8). Returns
- * undefined if `level` is unknown.
+ * Returns a predicate that accepts log lines of the given level or a more severe level, as well as
+ * lines without a level. A line's level appears in brackets, such as `[INFO]` (serf-rpc §4.8).
+ * @returns undefined if `level` is unknown
  */
 export function logLineFilter(level: string): ((line: string) => boolean) | undefined {
   const lowest = LEVELS.indexOf(level.toUpperCase())

@@ -25,12 +25,15 @@ export function filterMembers(
   )
 }
 
-/** RE2's flag for "ignore case". `anchored` adds `^` after this flag. */
+/**
+ * RE2's flag for case-insensitive matching. If an expression starts with this flag, `anchored` inserts
+ * the `^` after it.
+ */
 const IGNORE_CASE = '(?i)'
 
 /**
- * Adds `^` and `$` without parentheses, as Serf does. So `a|b` becomes `^a|b$` and matches
- * "ax".
+ * Compiles an expression with `^` and `$` added around it. As in Serf, no parentheses are added, so
+ * `a|b` becomes `^a|b$` and matches "ax".
  */
 function anchored(expression: string): LinearRegex {
   const flags = expression.startsWith(IGNORE_CASE) ? IGNORE_CASE : ''

@@ -10,8 +10,8 @@ const textField = (fields: Fields, name: string) => asText(fields.get(name))
 const stamp = '2026/11/20 09:43:12'
 
 /**
- * A connection to an agent with these log lines. While `isOpen` is false, the client does not
- * read.
+ * Simulates a connection to an agent whose recent log lines are `kept`. While `state.isOpen` is false,
+ * the client doesn't read anything.
  */
 function connection(kept: readonly string[] = []) {
   const listeners = new Set<(line: string) => void>()
@@ -25,7 +25,7 @@ function connection(kept: readonly string[] = []) {
       return () => void listeners.delete(listener)
     },
   }
-  // As in a real agent, its own warnings are in the monitored log.
+  // As in a real agent, the RPC server's warnings go to the same log that is being monitored.
   const warn: Log['warn'] = (_fields, sentence) => {
     state.warnings++
     write(`${stamp} [WARN] rpc: ${sentence}`)

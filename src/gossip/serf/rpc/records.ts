@@ -25,14 +25,17 @@ type WireType<T> = wire.WireType<T>
  */
 export type Fields = Map<string, Decoded>
 
-/** @throws CodecError unless `encoded` is one map */
+/**
+ * Decodes an RPC header or body.
+ * @throws CodecError if `encoded` is not a msgpack map
+ */
 export function decodeRecord(encoded: Uint8Array): Fields {
   return asMap(decodeMsgpack(encoded).value)
 }
 
 /**
- * Encodes a header or body in the new dialect of msgpack, which has separate types for text and bytes.
- * RPC uses this dialect. Gossip uses the old dialect.
+ * Encodes an RPC header or body. RPC uses the new dialect of msgpack, which has separate types for
+ * strings and bytes, whereas gossip uses the old dialect.
  */
 export function encodeRecord(fields: MsgpackValue): Uint8Array {
   return encodeMsgpack(fields, 'new')
@@ -44,7 +47,7 @@ export const bool: WireType<boolean> = {
   decode: field => field === 1 || (field !== 0 && asBool(field)),
 }
 
-/** A signed 64-bit number. Above 2^53 it is rounded. */
+/** A signed 64-bit integer. Values above 2^53 are rounded. */
 export const int64: WireType<number> = {
   encode: value => value,
   decode: field => (typeof field === 'bigint' ? Number(field) : asInt(field)),
@@ -54,7 +57,7 @@ export const payload = emptyAsNil(bytes)
 export const count = uint(Number.MAX_SAFE_INTEGER)
 
 /**
- * The number of a request, or the handle of a query. A large value is a bigint, to stay exact.
+ * A request's sequence number, or a query's handle. Large values are bigints, so that they stay exact.
  */
 export type Seq = number | bigint
 
@@ -78,8 +81,8 @@ const status: WireType<MemberStatus> = {
 
 const memberFields = memberRecord(status)
 /**
- * Muster's extra fields for a member that has failed repeatedly. Serf ignores them, because it does not
- * know them.
+ * The extra fields that Muster adds for a member that has failed repeatedly. Serf's clients ignore
+ * these unknown fields.
  */
 const flapFields = record({
   flaps: ['Flaps', omittable(uint(0xffff))],
@@ -93,7 +96,7 @@ export const member: WireType<SerfMember> = {
     const ip = ipFromBytes(fields.addr)
     if (ip === undefined)
       throw new CodecError(`a member's address has an invalid length (${fields.addr.length} bytes)`)
-    // RPC sends neither a Lamport time nor the time of a failure.
+    // RPC doesn't transmit a member's Lamport time or the time at which it failed, so set both to 0.
     return { ...fields, ip, ...flapFields.decode(field), statusLTime: 0, goneAtMs: 0 }
   },
 }
@@ -105,7 +108,7 @@ export function membersFromFields(fields: Fields): SerfMember[] {
 /** The coordinate that is sent for an unknown node. It is all zeros, as in Serf. */
 const UNKNOWN_COORDINATE: Coordinate = { vec: [], error: 0, adjustment: 0, height: 0 }
 
-/** The response to `get-coordinate`. Undefined if the node is unknown. */
+/** The wire type of the response to `get-coordinate`. The value is undefined if the node is unknown. */
 export const coordinateResponse: WireType<Coordinate | undefined> = {
   encode: coordinate => ({
     Coord: coordinateRecord.encode(coordinate ?? UNKNOWN_COORDINATE),
@@ -129,7 +132,11 @@ export const keySummary = record({
   responses: ['NumResp', count],
 })
 
-/** Encodes an event for a stream. @param handle identifies a query; unused for other events */
+/**
+ * Encodes an event as a record of an RPC stream.
+ * @param handle the number with which the client can respond to a query. It is ignored for other
+ *   events.
+ */
 export function eventRecord(event: HandledEvent, handle: number): Uint8Array {
   if (event.kind !== 'user' && event.kind !== 'query')
     return encodeRecord({ Event: event.kind, Members: event.members.map(member.encode) })

@@ -2,13 +2,14 @@ import { ValueScanner } from '../../../base/codec/index.ts'
 import { decodeRecord, type Fields, type Seq, seq, text } from './records.ts'
 
 /**
- * Limits the memory for one reply. About 20,000 members with 512 bytes of tags fit into it.
+ * The maximum size of a reply, which bounds memory use. It is enough for about 20,000 members with 512
+ * bytes of tags each.
  */
 export const REPLY_BYTES_MAX = 16 * 1024 * 1024
 
 /** The response to a request, or a record of a stream, monitor or query. */
 export interface Reply {
-  /** The number of the request. */
+  /** The sequence number of the request that this reply belongs to. */
   readonly seq: Seq
   /** Empty if the request succeeded. */
   readonly error: string
@@ -16,7 +17,7 @@ export interface Reply {
   readonly body: Fields
 }
 
-/** Splits the agent's bytes into replies, without I/O. */
+/** Splits the byte stream from the agent into replies, without doing any I/O. */
 export class ReplyReader {
   readonly #scanner = new ValueScanner(REPLY_BYTES_MAX)
   readonly #hasBody: (seq: Seq, error: string) => boolean
@@ -24,7 +25,8 @@ export class ReplyReader {
   #header: Reply | undefined
 
   /**
-   * @param hasBody tells whether a body follows a header. The header itself does not say so
+   * @param hasBody returns true if a body follows the given header. The callback is needed because the
+   *   header itself doesn't indicate that.
    */
   constructor(hasBody: (seq: Seq, error: string) => boolean) {
     this.#hasBody = hasBody
@@ -35,8 +37,8 @@ export class ReplyReader {
   }
 
   /**
-   * Returns the next reply. Undefined if it is not complete yet.
-   * @throws CodecError if the bytes are not Serf's RPC. The reader cannot be used after that
+   * Returns the next reply, or undefined if it hasn't arrived completely.
+   * @throws CodecError if the bytes aren't valid Serf RPC, after which the reader can't be used
    */
   next(): Reply | undefined {
     for (let bytes = this.#scanner.take(); bytes !== undefined; bytes = this.#scanner.take()) {

@@ -4,7 +4,7 @@ import { dictionary } from '../messages.ts'
 import { bool, encodeRecord, int64, payload, seq, type Seq, text } from './records.ts'
 
 export const RPC_VERSION = 1
-/** The errors for clients that are not authenticated. */
+/** The error messages that a client gets if it hasn't authenticated, or if its key is wrong. */
 export const AUTH_REQUIRED = 'Authentication required'
 export const AUTH_FAILED = 'Invalid authentication token'
 
@@ -40,14 +40,14 @@ const query: WireType<QueryParams> = {
 
 const key = record({ key: ['Key', text] })
 
-/** The bodies of the requests, with Serf's names of the fields. */
+/** The wire type of each command's request body, using Serf's field names. */
 export const REQUEST_BODIES = {
   handshake: record({ version: ['Version', uint(0x7fff_ffff)] }),
   auth: record({ authKey: ['AuthKey', text] }),
   event: record({ name: ['Name', text], payload: ['Payload', payload], coalesce: ['Coalesce', bool] }),
   'force-leave': record({ node: ['Node', text], prune: ['Prune', bool] }),
   join: record({ addresses: ['Existing', list(text)], replay: ['Replay', bool] }),
-  /** Regular expressions. An empty name or status matches everything. */
+  /** Each field holds regular expressions. An empty `name` or `status` matches every member. */
   'members-filtered': record({
     name: ['Name', text],
     status: ['Status', text],
@@ -95,7 +95,9 @@ export function encodeRequestBody<C extends RpcCommand>(command: C, body: Reques
   return type === undefined ? new Uint8Array(0) : encodeRecord(type.encode(body))
 }
 
-/** A request for `RpcDispatcher`. `RpcSession` itself answers `handshake` and `auth`. */
+/**
+ * A request for `RpcDispatcher`. It excludes `handshake` and `auth`, which `RpcSession` handles itself.
+ */
 export type RpcRequest<C extends RpcCommand = Exclude<RpcCommand, 'handshake' | 'auth'>> = {
   [K in C]: { readonly seq: Seq; readonly command: K } & Bodies[K]
 }[C]

@@ -43,7 +43,7 @@ const known = recordings.filter(
     ),
 )
 
-/** The steps of a session up to the first `wait` or `close`. */
+/** Returns the session's steps until it has to wait for input or closes the connection. */
 function steps(session: RpcSession): SessionStep[] {
   const taken: SessionStep[] = []
   for (;;) {
@@ -62,7 +62,7 @@ function responsesOf(taken: readonly SessionStep[]): Buffer {
   )
 }
 
-/** Turns decoded values into values that encode to the same bytes. */
+/** Converts a decoded value to a value that encodes to the same bytes. */
 function encodable(value: Decoded): MsgpackValue {
   if (value instanceof Raw) return value.text
   if (value instanceof Map)

@@ -10,10 +10,13 @@ import {
   type RpcRequest,
 } from './requests.ts'
 
-/** Larger requests are refused, to limit the memory. Serf's largest event has 9 KiB. */
+/**
+ * The maximum size of a request, which bounds memory use. For comparison, Serf's largest event is 9
+ * KiB.
+ */
 export const REQUEST_BYTES_MAX = 256 * 1024
 
-/** The next action of the driver. */
+/** What the driver of an `RpcSession` should do next. */
 export type SessionStep =
   /** Wait for more bytes. */
   | { readonly kind: 'wait' }
@@ -33,8 +36,8 @@ export class RpcSession {
   #hasHandshake = false
   #isAuthenticated: boolean
   /**
-   * The command and sequence number of the last header. If a header lacks one of them, the old value
-   * stays (serf-rpc §1.2).
+   * The command and sequence number of the latest header. If a header omits either field, the field
+   * keeps its previous value (serf-rpc §1.2).
    */
   #command = ''
   #seq: Seq = 0
@@ -42,7 +45,9 @@ export class RpcSession {
   #isBodyNext = false
   #closeReason: string | undefined
 
-  /** @param authKey the key that clients have to send. Empty if they need none */
+  /**
+   * @param authKey the key that clients must send, or an empty string if no authentication is required
+   */
   constructor(authKey: string) {
     this.#authKey = authKey
     this.#isAuthenticated = authKey === ''
@@ -135,7 +140,7 @@ export function responseHeader(seq: Seq, error: string): Uint8Array {
   return encodeRecord({ Error: error, Seq: seq })
 }
 
-/** Compares in constant time, so that the duration does not help to guess the key. */
+/** Compares two secrets in constant time, so that an attacker can't guess the key from the timing. */
 function isSameSecret(a: string, b: string): boolean {
   const digest = (text: string) => createHash('sha256').update(text).digest()
   return timingSafeEqual(digest(a), digest(b))

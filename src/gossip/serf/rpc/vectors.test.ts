@@ -1,6 +1,7 @@
 /**
- * Replays recorded connections between real clients and a real agent. The client's bytes go in,
- * and our agent's responses and pushed records must equal the recorded ones byte for byte.
+ * Replays recorded connections between real Serf clients and a real Serf agent. The client's bytes are
+ * fed to Muster's RPC server, whose responses and pushed records must match the recording byte for
+ * byte.
  */
 import { readFileSync } from 'node:fs'
 import { setImmediate as turn } from 'node:timers/promises'
@@ -38,7 +39,7 @@ const { sessions } = JSON.parse(readFileSync(file, 'utf8')) as {
 const bytesOf = (line: Line) => Buffer.from(line.hex ?? '', 'hex')
 const hexOf = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex')
 
-/** The msgpack values in some bytes of the connection. */
+/** Splits the bytes of a connection into msgpack values. */
 function values(bytes: Uint8Array): { hex: string; fields: Fields }[] {
   const found: { hex: string; fields: Fields }[] = []
   for (let at = 0; at < bytes.length; ) {
@@ -49,7 +50,7 @@ function values(bytes: Uint8Array): { hex: string; fields: Fields }[] {
   return found
 }
 
-/** One request of the client, and everything that the agent has sent until the next request. */
+/** One request from the client, and everything that the agent sent before the next request. */
 interface Exchange {
   readonly request: Line
   readonly response: {
@@ -74,7 +75,7 @@ function exchangesIn(lines: readonly Line[]): Exchange[] {
   })
 }
 
-/** An agent that gives the recorded responses, one exchange after the other. */
+/** A fake backend that returns the results from the recording, one exchange at a time. */
 class RecordedAgent implements RpcBackend {
   nowMs = 0
   #now: Exchange['response'] = { error: '', body: undefined, records: [] }
@@ -94,7 +95,7 @@ class RecordedAgent implements RpcBackend {
     if (response.error === 'No pending queries matching ID') this.nowMs += 1_000_000
   }
 
-  /** Sends the events that the recorded agent has pushed. */
+  /** Emits the events that the recorded agent pushed during the current exchange. */
   emit(): void {
     for (const record of this.#now.records)
       if (record.has('Event')) this.#listener?.(this.#eventOf(record))
@@ -195,7 +196,10 @@ function canonical(value: Decoded): MsgpackValue {
 const canonicalHex = (fields: Fields) =>
   hexOf(encodeMsgpack(canonical(fields as Map<string, Decoded>), 'new'))
 
-/** Replays a connection until it ends. @returns the requests */
+/**
+ * Replays a recorded connection, and checks that the responses match the recording.
+ * @returns the requests that were decoded
+ */
 async function replay(name: string, lines: readonly Line[]): Promise<RpcRequest[]> {
   const agent = new RecordedAgent()
   const out: Uint8Array[] = []
@@ -210,7 +214,8 @@ async function replay(name: string, lines: readonly Line[]): Promise<RpcRequest[
     for (let step = session.next(); step.kind !== 'wait'; step = session.next()) {
       if (step.kind === 'perform') {
         asked.push(step.request)
-        const performed = await dispatcher.perform(step.request).catch(() => undefined) // the connection closes then
+        // If a request throws, the connection is closed.
+        const performed = await dispatcher.perform(step.request).catch(() => undefined)
         if (performed === undefined) break
         out.push(performed.bytes)
         performed.followUp?.()
@@ -277,7 +282,10 @@ test('every field of every recorded request is decoded', async () => {
   ])
 })
 
-/** A request in the form of the recording, with bytes as hex and maps as records. */
+/**
+ * Converts a request to the format of the recording, with bytes as hex strings and maps as plain
+ * objects.
+ */
 function shown(request: RpcRequest): unknown {
   return JSON.parse(
     JSON.stringify(request, (key, value: unknown) => {
@@ -289,7 +297,10 @@ function shown(request: RpcRequest): unknown {
 }
 
 type Written = Readonly<Record<string, unknown>>
-/** Older clients send bytes as text, and the recording has text then. */
+/**
+ * Returns a recorded bytes field as hex. Older clients send bytes as a string, in which case the
+ * recording also has a string.
+ */
 const hexIn = (value: unknown) =>
   typeof value === 'string'
     ? hexOf(Buffer.from(value))

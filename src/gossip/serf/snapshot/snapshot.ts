@@ -24,8 +24,8 @@ const LINE_STARTS = [
 ]
 
 /**
- * The members and clocks in Serf's snapshot file. The `record` methods return the lines to
- * append to the file.
+ * The members and Lamport clocks that Serf's snapshot file stores. Each `record…` method updates this
+ * state, and returns the lines to append to the file.
  */
 export class Snapshot {
   readonly #nodes = new Map<string, string>()
@@ -51,21 +51,24 @@ export class Snapshot {
     return Math.max(COMPACT_BYTES_MIN, COMPACT_BYTES_PER_MEMBER * this.#nodes.size)
   }
 
-  /** Applies the complete lines of a file. @returns the number of invalid lines */
+  /**
+   * Applies the lines of a snapshot file, ignoring an incomplete last line.
+   * @returns the number of invalid lines
+   */
   replay(text: string): number {
     const lines = text.split('\n').slice(0, -1)
     return lines.filter(line => !this.#replayLine(line)).length
   }
 
-  /** True if a file has content, but is not a snapshot. */
+  /** Returns true if `text` isn't empty and doesn't look like a Serf snapshot file. */
   static isForeign(text: string): boolean {
     const lines = text.split('\n')
     const incompleteLine = lines.pop() ?? ''
     const content = lines.filter(line => line !== '' && !line.startsWith('#'))
     const isSnapshotLine = (line: string) => LINE_STARTS.some(start => line.startsWith(start))
     if (content.length > 0) return !content.some(isSnapshotLine)
-    // Only the incomplete last line is left. A crash can have cut it anywhere, even after
-    // `ali`.
+    // The file's only content is an incomplete last line. A crash may have truncated that line
+    // anywhere, so even a prefix such as `ali` counts as a snapshot line.
     const isCutStart = LINE_STARTS.some(start => start.startsWith(incompleteLine))
     return !isCutStart && !isSnapshotLine(incompleteLine)
   }
@@ -105,7 +108,10 @@ export class Snapshot {
     return 'leave\n'
   }
 
-  /** Sets each clock to 0 for which `isWrong` is true. */
+  /**
+   * Resets every clock whose time satisfies `isWrong` to 0, and returns the lines that record the
+   * reset.
+   */
   recordClockReset(isWrong: (ltime: LTime) => boolean): string {
     const names = (Object.keys(this.#clocks) as ClockName[]).filter(name => isWrong(this.#clocks[name]))
     for (const name of names) this.#clocks[name] = 0
@@ -118,7 +124,7 @@ export class Snapshot {
     return nodes.join('') + this.recordClockReset(() => true)
   }
 
-  /** Returns the shortest file with the same content. */
+  /** Returns the contents of a compacted snapshot file, which records only the current state. */
   compacted(): string {
     const alive = [...this.#nodes].map(([name, address]) => `alive: ${name} ${address}\n`)
     const leave = this.#hasLeft ? ['leave\n'] : []
@@ -133,18 +139,21 @@ export class Snapshot {
   }
 
   #addNode(name: string, address: string): string {
-    if (/[\n\r]/.test(name)) return '' // the name would add a line to the file
+    if (/[\n\r]/.test(name)) return '' // a line break in the name would inject a line into the file
     this.#nodes.set(name, address)
     return `alive: ${name} ${address}\n`
   }
 
   #removeNode(name: string): string {
-    if (/[\n\r]/.test(name)) return '' // `#addNode` has ignored this member
+    if (/[\n\r]/.test(name)) return '' // `#addNode` never recorded such a name
     this.#nodes.delete(name)
     return `not-alive: ${name}\n`
   }
 
-  /** @returns false if the line is invalid */
+  /**
+   * Applies one line of a snapshot file.
+   * @returns false if the line is invalid
+   */
   #replayLine(line: string): boolean {
     if (line.startsWith('#') || line.startsWith('coordinate: ')) return true
     if (line === 'leave') {

@@ -10,8 +10,9 @@ interface KeyringConfig {
 }
 
 /**
- * Applies a key query to the keyring, writes the keyring file, and encodes the response.
- * @param fits tells whether a payload is small enough for a query response
+ * Applies a key query to the keyring, saves any change to the keyring file, and returns the encoded
+ * response.
+ * @param fits returns true if a payload is small enough for a query response
  */
 export async function answerKeyQuery(
   { name, payload }: QueryMessage,
@@ -24,11 +25,14 @@ export async function answerKeyQuery(
     return encodeSerfMessage(shortenKeyList(response, answer => fits(encodeSerfMessage(answer))))
   const error = await saveKeyring(config)
   if (error === undefined) return encodeSerfMessage(response)
-  // The keyring has changed, but a restart would undo the change.
+  // Report a failure, because the change was only made in memory and a restart would undo it.
   return encodeSerfMessage({ ...response, result: false, message: error })
 }
 
-/** Writes the keyring file. @returns the error, if any, in the wording of Serf */
+/**
+ * Writes the keyring file, if one is configured.
+ * @returns an error message if writing failed, and undefined otherwise
+ */
 async function saveKeyring({ keyring, keyringPath }: KeyringConfig): Promise<string | undefined> {
   if (keyring === undefined || keyringPath === undefined) return undefined
   try {

@@ -145,7 +145,8 @@ test('an agent starts even if the keyring path is a device or cannot be written'
 test('if the copy of the keyring cannot be updated, it is deleted, since it would bring a removed key back', async () => {
   const path = join(directory(), 'keys.json')
   await writeKeyringFile(path, new Keyring([raw(ONE), raw(TWO)]))
-  mkdirSync(`${lastGoodKeyringPath(path)}.${process.pid}.tmp`) // so that the new copy cannot be written
+  // A directory at the temporary file's path prevents the new copy from being written.
+  mkdirSync(`${lastGoodKeyringPath(path)}.${process.pid}.tmp`)
   await writeKeyringFile(path, new Keyring([raw(TWO)]))
   expect(keysIn(path)).toEqual([raw(TWO)])
   expect(existsSync(lastGoodKeyringPath(path))).toBe(false)
@@ -154,7 +155,8 @@ test('if the copy of the keyring cannot be updated, it is deleted, since it woul
 test('a damaged keyring file stays in place until the new file can replace it', async () => {
   const path = join(directory(), 'keys.json')
   writeFileSync(path, '["AA')
-  mkdirSync(`${path}.${process.pid}.tmp`) // so that writing fails, as on a full disk
+  // A directory at the temporary file's path makes writing fail, as a full disk would.
+  mkdirSync(`${path}.${process.pid}.tmp`)
   await repairKeyringFile(path, new Keyring([raw(ONE)]), silentLog)
   expect([readFileSync(path, 'utf8'), readFileSync(`${path}.set-aside`, 'utf8')]).toEqual([
     '["AA',

@@ -27,8 +27,8 @@ function parseKeyring(text: string): Keyring {
 }
 
 /**
- * Parses JSON that contains keys. Replaces the error of `JSON.parse`, whose message could leak a key
- * into the log.
+ * Parses JSON that contains secret keys. On failure, it throws a generic error, because the message
+ * from `JSON.parse` could leak a key into the log.
  */
 export function parseSecretJson(text: string): unknown {
   try {
@@ -46,10 +46,13 @@ export function lastGoodKeyringPath(path: string): string {
   return `${path}.last-good`
 }
 
-/** Saves a copy of the agent's keyring, and replaces a damaged keyring file. Never throws. */
+/**
+ * Saves a last-good copy of `keyring`. If the keyring file is damaged, the file is also set aside and
+ * rewritten from `keyring`. Never throws.
+ */
 export async function repairKeyringFile(path: string, keyring: Keyring, log: Log): Promise<void> {
   try {
-    const target = await realpath(path) // so that replacing the file keeps a symbolic link
+    const target = await realpath(path) // resolve symlinks, so that replacing the file leaves the link intact
     if (!(await stat(target)).isFile()) return
     await removeLeftoverTemporaries(target) // because they can contain keys
     const text = await readRegularFile(target, FILE_BYTES_MAX)
@@ -58,7 +61,7 @@ export async function repairKeyringFile(path: string, keyring: Keyring, log: Log
     } catch (failure) {
       const aside = `${target}.set-aside`
       await rm(aside, { force: true })
-      await link(target, aside) // not a rename: if the next write fails, the file is still there
+      await link(target, aside) // link instead of rename, so that the file survives if the next write fails
       await writeFileAtomic(target, formatKeyring(keyring), 0o600)
       const sentence =
         'the keyring file was damaged; moved it aside and wrote it again from the last good copy'
@@ -66,7 +69,7 @@ export async function repairKeyringFile(path: string, keyring: Keyring, log: Log
     }
     await writeFileAtomic(lastGoodKeyringPath(path), formatKeyring(keyring), 0o600)
   } catch (failure) {
-    if (hasCode(failure, 'ENOENT')) return // the first change of the keys writes the file
+    if (hasCode(failure, 'ENOENT')) return // the file is only created when the keys first change
     const sentence =
       'cannot save a copy of the keyring; if the keyring file gets damaged, this node cannot start'
     log.warn({ path: lastGoodKeyringPath(path), reason: messageOf(failure) }, sentence)
@@ -74,10 +77,10 @@ export async function repairKeyringFile(path: string, keyring: Keyring, log: Log
 }
 
 /**
- * Writes the keyring file, then its copy. An existing file keeps its mode, and a symbolic link
- * stays a link. If the new copy cannot be written, the old copy is deleted, since it could
- * bring a removed key back.
- * @throws KeyringFileError or the system's error
+ * Writes the keyring file, and then its last-good copy. An existing file keeps its mode, and a symlink
+ * remains a symlink. If the copy can't be updated, it is deleted, because an outdated copy could bring
+ * back a removed key.
+ * @throws KeyringFileError if the path isn't a regular file, or the system's error if writing fails
  */
 export async function writeKeyringFile(path: string, keyring: Keyring): Promise<void> {
   const content = formatKeyring(keyring)
@@ -101,8 +104,8 @@ function decodeKey(text: unknown): Uint8Array {
 }
 
 /**
- * Returns the permission bits of a file. Undefined if the file does not exist.
- * @throws KeyringFileError
+ * Returns a file's permission bits, or undefined if the file doesn't exist.
+ * @throws KeyringFileError if the path isn't a regular file
  */
 async function modeOf(path: string): Promise<number | undefined> {
   try {

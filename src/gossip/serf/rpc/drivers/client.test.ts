@@ -10,7 +10,10 @@ type Answerer = (
   socket: Socket,
 ) => void
 
-/** Connects to an agent that answers the handshake. The test answers all other commands. */
+/**
+ * Connects to a fake agent that responds to the handshake by itself, and passes all other commands to
+ * `answer`.
+ */
 async function connectTo(answer: Answerer): Promise<RpcClient> {
   const server = createServer(socket => {
     const send = (...values: MsgpackValue[]) =>

@@ -32,14 +32,16 @@ import {
 } from '../requests.ts'
 import { type CallOptions, openSocket, RpcConnection } from './connection.ts'
 
-/** If this many records wait to be read, new records are dropped. */
+/** The maximum number of unread records in a subscription. Further records are dropped. */
 const FEED_RECORDS_MAX = 4096
 
 interface RpcClientOptions {
   readonly authKey?: string
-  /** Limit for connecting, handshake and authentication together. */
+  /** The total timeout for connecting, the handshake and authentication. */
   readonly timeoutMs: number
-  /** Limit for each later response. Default 60 000. With 0, there is no limit. */
+  /**
+   * The timeout for each response after logging in. Defaults to 60,000 ms, and 0 disables the timeout.
+   */
   readonly responseTimeoutMs?: number
   readonly clock?: Clock
 }
@@ -71,7 +73,7 @@ const eventFields = wire.record({
 
 export type RpcEventRecord = wire.TypeOf<typeof eventFields>
 
-/** A key command has failed on some nodes. `response` has the details. */
+/** Thrown if a key command failed on some nodes. `response` contains the details. */
 export class RpcKeyError extends RpcRefusedError {
   readonly response: KeySummary
 
@@ -82,11 +84,14 @@ export class RpcKeyError extends RpcRefusedError {
 }
 
 /**
- * A stream of events or query responses. It ends with `stop`, with an abort, or at a query's
- * deadline.
+ * A stream of events or query responses. It ends when `stop` is called, when its signal is aborted, or
+ * at the query's deadline.
  */
 export interface RpcSubscription<T> extends AsyncIterable<T> {
-  /** Ends `for await`. The agent sends no more events. Can be called twice. */
+  /**
+   * Ends the subscription, so that a `for await` loop over it finishes and the agent sends no more
+   * events. Can be called twice.
+   */
   stop(): Promise<void>
 }
 
@@ -121,7 +126,7 @@ export class RpcClient implements Disposable {
   readonly #responseTimeoutMs: number
   readonly #connection: RpcConnection
 
-  /** @param signal closes the connection */
+  /** @param signal closes the connection when it is aborted */
   constructor(
     socket: Socket,
     options: { readonly clock: Clock; readonly responseTimeoutMs: number },
@@ -147,15 +152,20 @@ export class RpcClient implements Disposable {
     return decode(await this.#call('members-filtered', { name, status, tags }), membersFromFields)
   }
 
-  /** @returns how many of `addresses` have answered. @throws RpcRefusedError if none has */
+  /**
+   * Tells the agent to join the cluster through `addresses`.
+   * @param replay whether the agent should also deliver the peers' past user events
+   * @returns the number of addresses that responded
+   * @throws RpcRefusedError if no address responded
+   */
   async join(addresses: readonly string[], replay = false): Promise<number> {
     const body = await this.#call('join', { addresses, replay })
     return decode(body, fields => count.decode(fields.get('Num')))
   }
 
   /**
-   * The agent leaves the cluster, answers, and stops.
-   * @param extraMs the response may take this much longer than other responses
+   * Tells the agent to leave the cluster. The agent responds once it has left, and then exits.
+   * @param extraMs time to add to the usual response timeout
    */
   async leave(extraMs = 0): Promise<void> {
     await this.#call('leave', {}, { timeoutMs: this.#responseTimeoutMs + extraMs })
@@ -169,7 +179,7 @@ export class RpcClient implements Disposable {
     await this.#call('event', { name, payload, coalesce })
   }
 
-  /** Sets and removes tags of the agent. Its other tags stay. */
+  /** Sets and removes the given tags on the agent. Its other tags are unchanged. */
   async tags(set: Readonly<Record<string, string>>, remove: readonly string[] = []): Promise<void> {
     await this.#call('tags', { set, remove })
   }
@@ -190,8 +200,8 @@ export class RpcClient implements Disposable {
 
   /**
    * Lists or changes the encryption keys of all members.
-   * @param key in base64; absent for `list`
-   * @throws RpcKeyError if a node has failed or has not answered
+   * @param key the key in base64; omit it for `list`
+   * @throws RpcKeyError if any node reported an error or didn't respond
    */
   async keys(operation: KeyOperation, key = ''): Promise<KeySummary> {
     const command = operation === 'list' ? 'list-keys' : (`${operation}-key` as const)
@@ -203,17 +213,22 @@ export class RpcClient implements Disposable {
     return summary
   }
 
-  /** Responds to a query that a stream of this connection has delivered. */
+  /** Responds to a query that was received through an event stream on this connection. */
   async respond(handle: number, payload: Uint8Array): Promise<void> {
     await this.#call('respond', { handle, payload })
   }
 
-  /** @param filters for example `member-join,user:deploy`; empty for all */
+  /**
+   * Subscribes to the agent's events.
+   * @param filters for example `member-join,user:deploy`, or an empty string for all events
+   */
   async events(filters = '', signal?: AbortSignal): Promise<RpcSubscription<RpcEventRecord>> {
     return this.#subscribe('stream', { filters }, eventFields.decode, signal)
   }
 
-  /** Sends a query. Gives acknowledgements and responses until the query's deadline. */
+  /**
+   * Sends a query, and returns a stream of its acks and responses, which ends at the query's deadline.
+   */
   async query(params: QueryParams, signal?: AbortSignal): Promise<RpcSubscription<ReceivedResponse>> {
     return this.#subscribe('query', params, decodeResponse, signal)
   }
@@ -283,7 +298,10 @@ function throwIfRefused({ error }: Reply): void {
   if (error !== '') throw new RpcRefusedError(error)
 }
 
-/** @throws RpcProtocolError if the record does not have the expected form */
+/**
+ * Decodes a record from the agent with `decoder`.
+ * @throws RpcProtocolError if the record doesn't have the expected form
+ */
 function decode<T>(fields: Fields, decoder: (fields: Fields) => T): T {
   try {
     return decoder(fields)

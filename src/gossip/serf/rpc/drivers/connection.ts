@@ -18,13 +18,15 @@ import {
 import { type Reply, ReplyReader } from '../reply-reader.ts'
 
 export interface CallOptions {
-  /** The time limit for the response. 0 means no limit. Default: `responseTimeoutMs` of the connection. */
+  /**
+   * The time limit for the response. 0 means no limit. Default: `responseTimeoutMs` of the connection.
+   */
   readonly timeoutMs?: number
   /** Receives the records that the agent sends after the response. */
   readonly feed?: Feed<Fields>
 }
 
-/** A request that the agent has not answered yet. */
+/** A request that is still waiting for the agent's response. */
 interface Call {
   readonly expectsBody: boolean
   readonly feed: Feed<Fields> | undefined
@@ -68,7 +70,8 @@ export class RpcConnection {
   }
 
   /**
-   * Sends a request. If the agent refuses it, the response has the error.
+   * Sends a request and resolves with the agent's reply. If the agent refuses the request, this doesn't
+   * throw: the reply contains the error.
    * @throws RpcClosedError, RpcTimedOutError, RpcProtocolError, or the signal's reason
    */
   call<C extends RpcCommand>(
@@ -84,8 +87,8 @@ export class RpcConnection {
       encodeRequestBody(command, body),
     ])
     return new Promise((resolve, reject) => {
-      // Ends the connection: if a response came late, `#hasBody` could not tell if it has a
-      // body.
+      // A timeout closes the whole connection, because if the response arrived later, `#hasBody` could
+      // no longer tell whether a body follows its header.
       const onTimeout = () => this.end(new RpcTimedOutError(command, timeoutMs))
       const timer = timeoutMs === 0 ? undefined : this.#clock.after(timeoutMs, onTimeout)
       const expectsBody = RESPONSES_WITH_BODY.has(command)
@@ -95,7 +98,8 @@ export class RpcConnection {
   }
 
   /**
-   * Removes the feed of a request. Call this only when the agent sends no more records for the request.
+   * Removes a request's feed. Only call this once the agent has stopped sending records for the
+   * request.
    */
   removeFeed(seq: Seq): void {
     this.#feeds.delete(seq)
@@ -115,7 +119,10 @@ export class RpcConnection {
     this.#feeds.clear()
   }
 
-  /** Tells whether a body follows a header (serf-rpc §5). */
+  /**
+   * Returns true if a response header with this sequence number and error is followed by a body
+   * (serf-rpc §5).
+   */
   #hasBody(seq: Seq, error: string): boolean {
     const call = this.#calls.get(seq)
     if (call !== undefined) return call.expectsBody && error !== AUTH_REQUIRED
@@ -136,7 +143,10 @@ export class RpcConnection {
     }
   }
 
-  /** Gives a reply to its call or its feed. Other replies are ignored, as in Serf's client. */
+  /**
+   * Passes a reply to the pending call or the feed with the same sequence number. Other replies are
+   * ignored, as in Serf's client.
+   */
   #handle(reply: Reply): void {
     const { seq, error, body } = reply
     const call = this.#calls.get(seq)
@@ -152,7 +162,10 @@ export class RpcConnection {
   }
 }
 
-/** @throws RpcUnreachableError or the signal's reason */
+/**
+ * Connects to an RPC server at a TCP address or the path of a Unix socket.
+ * @throws RpcUnreachableError or the signal's reason
+ */
 export function openSocket(
   address: RpcTarget,
   { timeoutMs, clock }: { readonly timeoutMs: number; readonly clock: Clock },
@@ -170,7 +183,7 @@ export function openSocket(
     }
     const fail = (failure: Error) => {
       finish()
-      socket.on('error', () => {}).destroy() // without a listener, an error ends the process
+      socket.on('error', () => {}).destroy() // an error without a listener would crash the process
       reject(failure)
     }
     const onAbort = () => fail(signal?.reason instanceof Error ? signal.reason : new Error('aborted'))

@@ -48,7 +48,7 @@ function member(
   }
 }
 
-/** An agent in memory with two members. It records the calls. */
+/** An in-memory agent that knows two members. It records the commands that it receives in `asked`. */
 class SmallAgent implements RpcBackend {
   readonly asked: unknown[] = []
   readonly listeners = new Set<(event: SerfEvent) => void>()
@@ -90,7 +90,9 @@ class SmallAgent implements RpcBackend {
   async *query(): AsyncGenerator<ReceivedResponse> {
     yield { kind: 'ack', from: 'web-1', payload: new Uint8Array(0) }
     yield { kind: 'response', from: 'web-1', payload: Buffer.from('1.5\n') }
-    await sleep(systemClock, 200) // the `serf` command handles waiting records in random order, so the end must come later
+    // The `serf` command handles pending records in random order, so the end of the query has to arrive
+    // later than the responses.
+    await sleep(systemClock, 200)
   }
 }
 
@@ -101,7 +103,7 @@ async function served(config: { authKey?: string } = {}) {
   return { agent, address: server.address }
 }
 
-/** Runs the real command against `address`. */
+/** Runs the real `serf` command against the RPC server at `address`. */
 function serf(address: Address, ...args: string[]): Promise<{ status: number; out: string }> {
   const [command = '', ...rest] = args
   return new Promise(resolve => {
@@ -257,8 +259,8 @@ test('invalid bytes close only the connection of the client that has sent them',
   const { address } = await served()
   using client = await connectRpc(address, { timeoutMs: 5000 })
   const garbage = [Buffer.from('GET / HTTP/1.1\r\n\r\n'), Uint8Array.of(0xdd, 255, 255, 255, 255)]
-  // More clients than the server allows at the same time, since closed connections must not
-  // count.
+  // Connect more clients than the server allows at once, to check that closed connections don't count
+  // toward the limit.
   for (let count = 0; count < 300; count++) {
     await new Promise<void>(resolve => {
       const bytes = garbage[count % 2] ?? Uint8Array.of(0xc1)

@@ -92,7 +92,8 @@ test('a monitor that does not read loses lines after a megabyte, and receives ne
       if (read.at(-1) === 999_999) break
     }
   }
-  expect(read.length).toBeLessThan(lines / 3) // one megabyte, and the buffers of the kernel
+  // Only one megabyte is queued, plus whatever fits in the kernel's buffers.
+  expect(read.length).toBeLessThan(lines / 3)
   expect(read).toEqual([...read].sort((a, b) => a - b))
   expect(logged.at(-1)?.sentence).toBe(
     'an RPC client is reading again; some of its records were dropped',
@@ -147,7 +148,10 @@ test("a client's queries end when it disconnects, even if their deadline is year
 
 const handshake = request('handshake', 1, { Version: 1 })
 
-/** Sends bytes. @returns the error of the response, or `closed` */
+/**
+ * Sends `bytes` to the server.
+ * @returns the `Error` field of the response, or "closed" if the connection was closed instead
+ */
 function responseTo(socket: Socket, bytes: Uint8Array): Promise<string> {
   return new Promise(resolve => {
     if (socket.destroyed) return resolve('closed')
@@ -170,7 +174,8 @@ test('the server accepts 256 of a thousand connections, closes the others and lo
   expect(await responseTo(greeted[255] as Socket, request('members', 2))).toBe('')
   greeted[0]?.destroy()
   let response = 'closed'
-  while (response === 'closed') response = await responseTo(await dial(), handshake) // until the agent has noticed the closed connection
+  // Retry until the agent has noticed the closed connection.
+  while (response === 'closed') response = await responseTo(await dial(), handshake)
   expect(response).toBe('')
 })
 
@@ -238,5 +243,5 @@ test('a stream that is not read uses limited memory, and other streams lose noth
     read++
     if (slow.readableLength === 0 && read > 50) tell(9999)
   }
-  expect(read).toBeLessThan(2500) // one megabyte, and the buffers of the kernel
+  expect(read).toBeLessThan(2500) // Only one megabyte is queued, plus whatever fits in the kernel's buffers.
 })

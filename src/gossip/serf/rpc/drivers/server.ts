@@ -6,7 +6,7 @@ import { RpcDispatcher } from '../dispatcher.ts'
 import { formatTarget, type RpcTarget } from '../errors.ts'
 import { REQUEST_BYTES_MAX, RpcSession } from '../session.ts'
 
-/** Connections above this number are closed at once. */
+/** The maximum number of open connections. Any further connection is closed immediately. */
 const CONNECTIONS_MAX = 256
 /** A client must finish the handshake and the authentication in this time. */
 const LOGIN_MS_MAX = 10_000
@@ -14,9 +14,10 @@ const UNSENT_BYTES_MAX = 1024 * 1024
 
 interface RpcServerConfig<Bind> {
   /**
-   * Where the server listens:
-   * - A TCP address. Use loopback, because RPC is not encrypted. Port 0 takes any free port.
-   * - The path of a unix socket. The socket gets the mode 0600, and replaces an older socket there.
+   * Where the server listens, which is one of:
+   * - A TCP address. Use a loopback address, because RPC isn't encrypted. Port 0 picks any free port.
+   * - The path of a Unix socket. The socket is created with mode 0600, and replaces any existing socket
+   *   at that path.
    */
   readonly bind: Bind
   /** The key that clients have to send. By default, they need no key. */
@@ -59,7 +60,7 @@ export async function startRpcServer<Bind extends RpcTarget>(
 ): Promise<RpcServer<Bind>> {
   signal?.throwIfAborted()
   const connections = new Set<Connection>()
-  let hasWarned = false // a client that connects again and again must not fill the log
+  let hasWarned = false // warn only once, so that a client that keeps reconnecting can't fill the log
   const server = createServer(socket => {
     if (connections.size >= CONNECTIONS_MAX) {
       if (!hasWarned)
@@ -151,7 +152,10 @@ class Connection {
     if (this.#session.pendingBytes <= REQUEST_BYTES_MAX) this.#socket.resume()
   }
 
-  /** @returns false if the session needs more bytes or has ended */
+  /**
+   * Carries out the session's next step, such as performing a request or closing the connection.
+   * @returns false if the session needs more bytes or has ended
+   */
   async #doNextStep(): Promise<boolean> {
     const step = this.#session.next()
     switch (step.kind) {
@@ -168,8 +172,8 @@ class Connection {
       case 'perform': {
         const response = await this.#dispatcher.perform(step.request)
         const written = this.#write(response.bytes)
-        // `followUp` can run at once, because what it sends is queued behind the response. But
-        // after `leave`, it stops the agent, so the response must be sent first.
+        // `followUp` can usually run immediately, because anything it sends is queued behind the
+        // response. For `leave`, however, it stops the agent, so the response must be sent first.
         if (step.request.command === 'leave') await written
         response.followUp?.()
         await written
@@ -185,7 +189,10 @@ class Connection {
     this.#socket.end(() => this.#socket.destroy())
   }
 
-  /** Resolves when the kernel has the bytes, or when the connection is closed. */
+  /**
+   * Writes to the socket, and resolves once the bytes were handed to the kernel or the connection is
+   * closed.
+   */
   #write(bytes: Uint8Array): Promise<void> {
     return new Promise(resolve => {
       if (this.#isClosed || this.#socket.destroyed) return resolve()
@@ -198,7 +205,10 @@ class Connection {
     })
   }
 
-  /** Sends an event, log line or query response. A client that reads too slowly misses it. */
+  /**
+   * Sends an event, log line or query response. If the client is reading too slowly, the bytes are
+   * dropped and the result is false.
+   */
   #push(bytes: Uint8Array): boolean {
     if (this.#isClosed || this.#socket.writableLength > UNSENT_BYTES_MAX) return false
     this.#socket.write(bytes)
@@ -206,7 +216,11 @@ class Connection {
   }
 }
 
-/** Starts to listen. @returns the address with the real port. @throws RpcListenError */
+/**
+ * Starts listening on a TCP address or a Unix socket.
+ * @returns the address, including the actual port if port 0 was requested
+ * @throws RpcListenError
+ */
 function listen<Bind extends RpcTarget>(server: Server, bind: Bind): Promise<Bind> {
   return new Promise((resolve, reject) => {
     const onError = (cause: Error) => reject(new RpcListenError(bind, { cause }))

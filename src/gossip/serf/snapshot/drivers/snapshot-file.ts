@@ -13,13 +13,21 @@ import { textFromBytes, textToBytes } from '../../../../base/codec/index.ts'
 import type { LTime } from '../../lamport.ts'
 import { Snapshot } from '../snapshot.ts'
 
-/** New lines are written after this delay. A crash loses the lines that still wait. */
+/** How long new lines are buffered before they are written. A crash loses the buffered lines. */
 const FLUSH_MS = 500
-/** Pause after a failed write. The next change after the pause writes the whole file. */
+/**
+ * How long to stop writing after a write fails. The first change after that rewrites the whole file.
+ */
 const RETRY_MS = 30_000
-/** If the waiting lines are longer than this, the whole file is written instead. */
+/**
+ * The maximum length of the buffered lines. Beyond that, new lines are dropped and the whole file is
+ * rewritten instead.
+ */
 const PENDING_CHARS_MAX = 1024 * 1024
-/** A larger file is not read. With 100,000 members, a snapshot stays far below this size. */
+/**
+ * The largest file that is read as a snapshot. Even with 100,000 members, a snapshot file is much
+ * smaller.
+ */
 const FILE_BYTES_MAX = 64 * 1024 * 1024
 const MODE = 0o644
 const NEWLINE = 0x0a
@@ -35,21 +43,21 @@ export class SnapshotFile {
   #pending = ''
   /**
    * The current time of the Lamport clock for join and leave messages. The file stores the time of the
-   * last message, which is this value minus 1.
+   * latest message, which is this value minus 1.
    */
   #memberClock: LTime = 0
   #fileBytes = 0
   #file: FileHandle | undefined
   /**
-   * The file's size after the last compaction. The next compaction waits until the file is twice as
-   * large.
+   * The file's size after the last compaction. The file isn't compacted again until it has doubled in
+   * size.
    */
   #compactedBytes = 0
-  /** True if a write has failed or lines were dropped. Then the whole file must be written. */
+  /** True if a write failed or lines were dropped, so that the whole file must be rewritten. */
   #isIncomplete = false
-  /** False until an older file at the path, if there is one, was read or moved aside. */
+  /** True once any file that already existed at the path has been read or moved aside. */
   #isOldFileHandled = false
-  /** True if the path cannot be used. Then nothing is written. */
+  /** True if the path is unusable, in which case nothing is written. */
   #isDisabled = false
   #retryAtMs = 0
   #timer: Timer | undefined
@@ -73,13 +81,16 @@ export class SnapshotFile {
       this.#isOldFileHandled = true
       if (this.#isDisabled) return
       this.#file = await open(this.#path, 'a', MODE)
-      await this.#file.truncate(this.#fileBytes) // removes a last line that a crash has cut
+      await this.#file.truncate(this.#fileBytes) // drop a last line that a crash left incomplete
     } catch (failure) {
       this.#handleError(failure)
     }
   }
 
-  /** Appends lines that a method of `snapshot` has returned, such as `recordEvent`. */
+  /**
+   * Queues lines to be appended to the file. The lines come from a method of `snapshot`, such as
+   * `recordEvent`.
+   */
   append(lines: string): void {
     if (lines === '') return
     if (this.#pending.length + lines.length <= PENDING_CHARS_MAX) this.#pending += lines
@@ -88,8 +99,8 @@ export class SnapshotFile {
   }
 
   /**
-   * Sets the Lamport clock for join and leave messages. Most messages change this clock, so only its
-   * latest value is written.
+   * Records the current time of the Lamport clock for join and leave messages. Because this clock
+   * changes with most messages, only its latest value is written.
    */
   setClock(time: LTime): void {
     if (time === this.#memberClock) return
@@ -98,9 +109,9 @@ export class SnapshotFile {
   }
 
   /**
-   * Writes the waiting lines. Never rejects.
-   * @param isUrgent the process may end soon: syncs the disk, and skips the pause after an
-   * error
+   * Writes the buffered lines to the file. Never rejects.
+   * @param isUrgent true if the process may exit soon. The file is then synced to disk, and the delay
+   *   after a failed write is ignored.
    */
   flush(isUrgent: boolean): Promise<void> {
     this.#lastWrite = this.#lastWrite
@@ -128,7 +139,8 @@ export class SnapshotFile {
 
   async #read(stats: Stats): Promise<void> {
     if (!stats.isFile()) return this.#disable('it is not a regular file')
-    this.#path = await realpath(this.#path) // so that replacing the file keeps a symbolic link
+    // Resolve symlinks, so that replacing the file leaves the link intact.
+    this.#path = await realpath(this.#path)
     if (stats.size > FILE_BYTES_MAX) return this.#moveAside(`it is larger than ${FILE_BYTES_MAX} bytes`)
     try {
       const content = await readFile(this.#path)
@@ -140,7 +152,7 @@ export class SnapshotFile {
           { path: this.#path, lines: invalid },
           'skipped invalid lines in the snapshot',
         )
-      this.#fileBytes = content.lastIndexOf(NEWLINE) + 1 // without an incomplete last line
+      this.#fileBytes = content.lastIndexOf(NEWLINE) + 1 // excludes an incomplete last line
     } catch (failure) {
       this.#disable(messageOf(failure))
     }
@@ -158,7 +170,7 @@ export class SnapshotFile {
   }
 
   /**
-   * Moves aside a file that was unreadable at the start, perhaps because its disk was mounted
+   * Moves aside an existing file that couldn't be read at startup, perhaps because its disk was mounted
    * late.
    */
   async #moveUnreadFileAside(): Promise<void> {
