@@ -1,4 +1,7 @@
-/** Applies the rights of the routes to each kind of caller, and says why a request is refused. */
+/**
+ * Decides whether each kind of caller may use a route, based on the route's `rights`, and explains why
+ * a request is refused.
+ */
 import { isIP } from 'node:net'
 import type { Role } from './responses/index.ts'
 import type { RawResponse, RouteTable } from './endpoints.ts'
@@ -9,7 +12,10 @@ import { ROUTES } from './routes.ts'
 /** The result of an access check: the route if the request is allowed, otherwise the error response. */
 export type Access = { readonly route: ApiRoute } | { readonly refusal: RawResponse }
 
-/** Checks a request on the unix socket. It needs no key, because the file mode protects the socket. */
+/**
+ * Authorizes a request that arrived on the Unix socket. Such a request needs no key, because the
+ * socket's file permissions restrict who can connect.
+ */
 export function socketAccess(routes: RouteTable, { method, path }: Received): Access {
   const route = routeOf(routes, `${method} ${path}`)
   if (route?.rights.includes('socket')) return { route }
@@ -22,7 +28,10 @@ export function socketAccess(routes: RouteTable, { method, path }: Received): Ac
   return refuse(404, `this path does not exist; known paths are ${[...paths].join(', ')}`)
 }
 
-/** Checks a request that has come with a valid key of this role. A key reaches only promised routes. */
+/**
+ * Authorizes a request that carries a valid API key with the given role. An API key only gives access
+ * to the public routes in `ROUTES`.
+ */
 export function keyAccess({ method, path }: Received, role: Role): Access {
   const route = routeOf(ROUTES, `${method} ${path}`)
   if (route?.rights.includes(role)) return { route }
@@ -34,8 +43,8 @@ export function keyAccess({ method, path }: Received, role: Role): Access {
 }
 
 /**
- * Checks a request from another agent. Refuses the parameter `node`, so that no agent can relay a
- * request to a third agent.
+ * Authorizes a request from another agent. Requests with the `node` parameter are refused, so that an
+ * agent can't have its request relayed to a third agent.
  */
 export function agentAccess(
   routes: RouteTable,
@@ -56,8 +65,8 @@ export function agentAccess(
 }
 
 /**
- * Tells whether a `Host` header names this machine. Another name may belong to a web page that
- * attacks by DNS rebinding.
+ * Returns true if a `Host` header contains an IP address or one of this machine's `names`. Any other
+ * domain could belong to a web page that is attempting a DNS rebinding attack.
  */
 export function isOwnHost(header: string | undefined, names: readonly string[]): boolean {
   const match = /^(?:\[([^\]]+)\]|([^:]+))(?::\d+)?$/.exec(header ?? '')
@@ -66,8 +75,9 @@ export function isOwnHost(header: string | undefined, names: readonly string[]):
 }
 
 /**
- * True if a browser has sent the request from a page of another site or port. Checks `Sec-Fetch-Site`,
- * and falls back to `Origin`, because over plain HTTP browsers send `Sec-Fetch-Site` only to loopback.
+ * Returns true if a browser sent the request from a page on another site or port. It checks
+ * `Sec-Fetch-Site` and falls back to `Origin`, because over plain HTTP, browsers only send
+ * `Sec-Fetch-Site` to loopback addresses.
  */
 export function isFromOtherSite(headers: Readonly<Record<string, unknown>>): boolean {
   const { origin, host, 'sec-fetch-site': site } = headers

@@ -12,8 +12,9 @@ import type {
 const EMPTY_RELEASE = /^0+$/
 
 /**
- * Adds up the recent requests of some pools. Percentiles cannot be added, so the times are those of the slowest pool.
- * @returns undefined if nothing was counted, or if there is no pool
+ * Adds up the recent request counts of the given pools. Percentiles can't be added, so the response
+ * times are taken from the slowest pool.
+ * @returns undefined if `recent` is undefined or `pools` is empty
  */
 export function countsOf(
   recent: RecentCounts | undefined,
@@ -29,7 +30,10 @@ export function countsOf(
   return { requests: sum('requests'), failed: sum('failed'), clientErrors: sum('clientErrors'), times }
 }
 
-/** Says what a deploy has brought: the subject of its commit, or else its release. */
+/**
+ * Returns a title for a deploy, which is its commit's subject, or the release's name if there is no
+ * subject.
+ */
 export function deployTitle({ subject, release, keepsDatabases }: ReportDeploy): string {
   if (EMPTY_RELEASE.test(release)) return subject || 'No services'
   return `${keepsDatabases ? 'Rollback to: ' : ''}${subject || release}`
@@ -39,13 +43,13 @@ export function deployOutcome({ outcome, buildLines }: ReportDeploy): string {
   return outcome === 'running' && buildLines ? 'building' : outcome
 }
 
-/** Returns a text such as `3f9c2a7 by anna, 2 h ago`. */
+/** Describes where a deploy came from, for example `3f9c2a7 by anna, 2 h ago`. */
 export function deployOrigin({ commit, release, user, atMs }: ReportDeploy, nowMs: number): string {
   const origin = `by ${user}, ${formatAge(nowMs - atMs)} ago`
   return commit === undefined && EMPTY_RELEASE.test(release) ? origin : `${commit ?? release} ${origin}`
 }
 
-/** Returns a text such as `done on web-1 2 h ago, took 40 s`. */
+/** Describes a scheduled job's last run, for example `done on web-1 2 h ago, took 40 s`. */
 export function lastRunText({ last }: ScheduleReport, nowMs: number): string {
   if (last === undefined) return 'none recorded'
   const { state, host, startMs, endMs, result } = last
@@ -55,14 +59,16 @@ export function lastRunText({ last }: ScheduleReport, nowMs: number): string {
   return `${state} on ${host} ${age} ago${took}${result ? `: ${result}` : ''}`
 }
 
-/** Returns a text such as `2026-11-21 03:00 UTC, in 7 h`. */
+/** Describes when a scheduled job runs next, for example `2026-11-21 03:00 UTC, in 7 h`. */
 export function nextRunText({ nextMs }: ScheduleReport, nowMs: number): string {
   if (nextMs === undefined) return 'none'
   const time = new Date(nextMs).toISOString().slice(0, 19).replace('T', ' ').replace(/:00$/, '')
   return `${time} UTC, ${nextMs < nowMs ? `${formatAge(nowMs - nextMs)} late` : `in ${formatAge(nextMs - nowMs)}`}`
 }
 
-/** Says how old the copies of a volume are, such as `3 min ago on another host`. */
+/**
+ * Describes the age and location of a volume's latest backups, for example `3 min ago on another host`.
+ */
 export function backupText({ snapshotMs, copyMs, offsiteMs }: VolumeReport, nowMs: number): string {
   const textOf = (ms: number | undefined, place: string) =>
     ms ? [`${formatAge(Math.max(0, nowMs - ms))} ago ${place}`] : []

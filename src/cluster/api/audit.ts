@@ -35,16 +35,16 @@ export function auditRecord(
 }
 
 /**
- * True if the route's handler has already written the action to the event log. The statuses 400 and 503
- * mean that the handler was never called.
+ * Returns true if the route's handler has already recorded the action in the event log. A status of 400
+ * or 503 means that the handler was never called.
  */
 export function isRecordedByHandler({ handlerRecords }: Audit, { status }: RawResponse): boolean {
   return handlerRecords === 'tried' ? status !== 400 && status !== 503 : status === 200
 }
 
 /**
- * Writes refused requests to the event log. Limits their rate, so that they cannot push other records
- * out of the log.
+ * Writes refused requests to the event log. It limits the rate of these records, so that they can't
+ * push other records out of the log.
  */
 export class Refusals implements Disposable {
   readonly #clock: Clock
@@ -86,7 +86,8 @@ export class Refusals implements Disposable {
   }
 
   #endMinute(): void {
-    // The number is in the outcome, so that the page folds these records into one line.
+    // Put the count in `outcome` and keep the other fields constant, so that the dashboard collapses
+    // these records into one line.
     const record = { actor: 'unknown', command: 'requests without a valid key, or without permission' }
     if (this.#withoutKey > 0) this.#record({ ...record, outcome: `${this.#withoutKey} refused` })
     this.#timer?.cancel()

@@ -4,16 +4,25 @@ import type { RawResponse } from './endpoints.ts'
 import { errorOfStatus, InvalidResponseError } from './errors.ts'
 import type { ApiRoute } from './route.ts'
 
-/** Matches a text that is too short for advice, such as `web-2` or `GET /up`. */
+/** Matches a string that is too short to contain misleading advice, such as `web-2` or `GET /up`. */
 const SHORT_TEXT = /^[\w.:@%/*[\]-]*( [\w.:/]+)?$/
-/** Matches a summary without an option, a path or a sign of the shell, such as `web-2 does not answer`. */
+/**
+ * Matches a summary that contains no command-line option, path or shell metacharacter, such as
+ * `web-2 does not answer`.
+ */
 const PLAIN_SUMMARY = /^([\w*][\w.:*'-]*(?<![.:])(,? |$)){1,20}$/
-/** These fields are never shown, or only in quotes, as the output of a service. */
+/**
+ * Fields that don't need to be attributed to the agent that sent them, because they are either never
+ * shown or only shown as quoted output of a service.
+ */
 const RAW_FIELDS = ['id', 'cause', 'lastLine', 'errorLine', 'body']
 
 const TEXT_LENGTH_MAX = 1_000
 
-/** Loads the schema of a route's response. The schemas are large, so an agent starts without them. */
+/**
+ * Loads the schema of a route's response. The schemas are loaded on demand because they are large, and
+ * an agent doesn't need them to start.
+ */
 export async function loadResponseSchema({ response }: ApiRoute): Promise<z.ZodType> {
   return typeof response === 'string'
     ? (await import('./responses/index.ts'))[response]
@@ -23,7 +32,8 @@ export async function loadResponseSchema({ response }: ApiRoute): Promise<z.ZodT
 /**
  * Validates another agent's response against the route's schema, and returns its data without unknown
  * fields.
- * @throws InvalidResponseError, or the error that the other agent has sent, marked as its words
+ * @throws InvalidResponseError if the response is malformed
+ * @throws the error that the other agent responded with, in a message that attributes it to that agent
  */
 export async function checkResponse(
   route: ApiRoute,
@@ -32,15 +42,20 @@ export async function checkResponse(
 ): Promise<unknown> {
   if (response.status !== 200) throw errorIn(response, node)
   const schema = await loadResponseSchema(route)
-  // `validate` stops at the first wrong item. `parse` would list them all, with 150 times the response's memory.
+  // Call `validate` first, because it stops at the first invalid item. `parse` would collect all
+  // errors, which can take 150 times as much memory as the response.
   if (!z.validate(schema, response.body))
     throw new InvalidResponseError(node, 'its content does not have the expected format')
   const data = schema.parse(response.body)
-  // A shortened text keeps the whole text in memory, but its copy does not.
+  // Clone the result, because a truncated string still keeps the full original in memory, whereas a
+  // copy of it doesn't.
   return route.hasSentences ? structuredClone(withQuotes(data, node)) : data
 }
 
-/** Marks each text that could be advice as the words of `node`, in whichever field it is. */
+/**
+ * Marks every string in `value` that could be read as advice as a quotation from `node`, so that the
+ * operator doesn't mistake it for this agent's advice.
+ */
 function withQuotes(value: unknown, node: string, field = ''): unknown {
   if (typeof value === 'string') {
     const isSummary = field === 'summary' && PLAIN_SUMMARY.test(value)

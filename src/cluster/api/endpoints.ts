@@ -1,4 +1,7 @@
-/** The types that follow from the tables of routes. This file has no code, so it does not load zod. */
+/**
+ * The types that are derived from the route tables. This file only contains types, so importing it
+ * doesn't load zod.
+ */
 import type * as z from 'zod'
 import type { Infer } from './responses/common.ts'
 import type * as responses from './responses/index.ts'
@@ -13,10 +16,10 @@ export interface Routes extends Promised {}
 /** A method and a path, such as `GET /v1/status`. */
 export type ApiEndpoint = keyof Routes
 
-/** The rows of all routes, promised and internal. */
+/** The definitions of all routes, both public and internal, by endpoint. */
 export type RouteTable = Readonly<Record<ApiEndpoint, ApiRoute>>
 
-/** The endpoints that this caller may use, and whose response is JSON. */
+/** The endpoints that the given kind of caller may use, excluding those whose response isn't JSON. */
 export type EndpointFor<Caller> = {
   [E in ApiEndpoint]: Routes[E] extends { format: string }
     ? never
@@ -25,7 +28,7 @@ export type EndpointFor<Caller> = {
       : never
 }[ApiEndpoint]
 
-/** The endpoints that one agent may ask of another. */
+/** The endpoints that one agent may call on another agent. */
 export type PeerEndpoint = EndpointFor<'cluster'> | EndpointFor<'balancer'>
 
 /** The parameters of a request, and its `body` if it has one. */
@@ -36,12 +39,14 @@ export type RequestOf<E extends ApiEndpoint> = (Routes[E] extends {
   : object) &
   (Routes[E] extends { body: infer Body extends z.ZodType } ? { readonly body: Infer<Body> } : unknown)
 
-/** The request that a client passes to `apiRequest`. With `node`, the agent forwards it to that host. */
+/**
+ * The request that a client passes to `apiRequest`. With `node`, the agent forwards it to that host.
+ */
 export type ClientRequestOf<E extends ApiEndpoint> = RequestOf<E> & {
   readonly node?: ('cluster' extends Routes[E]['rights'][number] ? string : never) | undefined
 }
 
-/** The response to a request that has succeeded. */
+/** The body of a successful response from endpoint `E`. */
 export type ResponseOf<E extends ApiEndpoint> = DataOf<Routes[E]['response']>
 
 type DataOf<Response> = Response extends keyof typeof responses
@@ -50,7 +55,10 @@ type DataOf<Response> = Response extends keyof typeof responses
     ? Infer<Schema>
     : never
 
-/** Calls `listener` with each event of a stream. @returns a function that removes the listener */
+/**
+ * Subscribes `listener` to the events of a stream.
+ * @returns a function that removes the listener
+ */
 export type Watch<Event> = (listener: (event: Event) => void) => () => void
 
 type ResultOf<E extends ApiEndpoint> = Routes[E] extends { format: 'events' }
@@ -58,8 +66,9 @@ type ResultOf<E extends ApiEndpoint> = Routes[E] extends { format: 'events' }
   : ResponseOf<E>
 
 /**
- * One function for each route. The server has checked the rights and the request before the call.
- * A NotFoundError becomes the status 404, and a RefusedError 409. `KeyedApi` answers a login itself.
+ * The handler function for each route. The server checks the caller's rights and validates the request
+ * before it calls a handler. If a handler throws, a `NotFoundError` results in status 404, and a
+ * `RefusedError` in status 409. The login route has no handler, because `KeyedApi` implements it.
  */
 export type Handlers = {
   readonly [E in Exclude<ApiEndpoint, 'POST /v1/login'>]: (
@@ -69,12 +78,12 @@ export type Handlers = {
 }
 
 export interface AskOptions {
-  /** The time for the whole response of one node. Default: 9 s. */
+  /** The timeout for receiving a node's complete response. Default: 9 s. */
   readonly timeoutMs?: number | undefined
   readonly signal?: AbortSignal | undefined
 }
 
-/** Sends a request to a node's agent, and returns its checked response. */
+/** Sends a request to a node's agent, and returns its validated response. */
 export type AskPeer = <E extends PeerEndpoint>(
   node: string,
   endpoint: E,
@@ -88,15 +97,18 @@ export interface ApiBackend {
   readonly node: string
   /** Forwards a request to the agent that the parameter `node` names. */
   readonly ask: AskPeer
-  /** A route without a handler is answered with the status 404. */
+  /** The route handlers. A request for a route without a handler gets status 404. */
   readonly handlers: Partial<Handlers>
 }
 
-/** The facts that a server has about the sender of a request. */
+/** What the API server knows about the sender of a request. */
 export interface RequestSender {
-  /** The address of another agent. Undefined for all other callers. */
+  /** The sender's IP address, if the sender is another agent. Undefined for all other callers. */
   readonly ip?: string | undefined
-  /** True for an agent that `cluster.allow_commands_from` lacks. Its response must have no line of a log. */
+  /**
+   * True if the sender is an agent that `cluster.allow_commands_from` doesn't allow. Responses to such
+   * an agent must not contain any log lines.
+   */
   readonly isRestricted?: boolean | undefined
 }
 

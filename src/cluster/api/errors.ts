@@ -1,7 +1,7 @@
 import { MusterError } from '../../base/tools/index.ts'
 import type { Why } from './responses/index.ts'
 
-/** The connection is open, but the time for the response is over. */
+/** The connection was established, but no response arrived before the timeout. */
 export class LateResponseError extends Error {}
 
 /** No valid response came from the agent's socket, or this user may not use the socket. */
@@ -9,7 +9,7 @@ export class AgentUnreachableError extends MusterError {
   readonly code = 'AGENT_UNREACHABLE'
   /** True if there may be an agent, but this user may not use the socket. */
   readonly isForbidden: boolean
-  /** True if the agent took the request, but didn't answer in time. */
+  /** True if the agent accepted the request, but didn't respond in time. */
   readonly isLate: boolean
   constructor(socketPath: string, options: { cause: unknown }) {
     const { code = '' } = options.cause as NodeJS.ErrnoException
@@ -27,7 +27,10 @@ export class AgentUnreachableError extends MusterError {
   }
 }
 
-/** An error with its HTTP status: the request is invalid or too long, or the agent has failed. */
+/**
+ * An API error with its HTTP status. Either the request was invalid or too long, or the agent failed to
+ * handle it.
+ */
 export class ApiResponseError extends MusterError {
   readonly code = 'API_RESPONSE'
   readonly status: number
@@ -37,12 +40,15 @@ export class ApiResponseError extends MusterError {
   }
 }
 
-/** Another agent does not answer, or refuses the connection. Nothing is known about its host. */
+/**
+ * Another agent didn't respond, or refused the connection. This doesn't say whether its host is up or
+ * down.
+ */
 export class PeerUnreachableError extends MusterError {
   readonly code = 'API_PEER_UNREACHABLE'
 }
 
-/** The response of another agent is too large, or does not fit its schema. No part of it was used. */
+/** Another agent's response was too large or didn't match its schema, so none of it was used. */
 export class InvalidResponseError extends MusterError {
   readonly code = 'API_INVALID_RESPONSE'
   constructor(node: string, problem: string) {
@@ -58,7 +64,10 @@ const NEEDED = {
   port: 'agents need a cluster key and api.peer_port to send requests to each other, but this agent has no peer port. Set api.peer_port to the same value on every host, usually 7947',
 }
 
-/** This agent lacks the key for asking other agents, or may not use it. Nothing was sent. */
+/**
+ * This agent can't send requests to other agents, because it lacks the required key or has no peer
+ * port. Nothing was sent.
+ */
 export class KeyNeededError extends MusterError {
   readonly code = 'API_KEY_NEEDED'
   readonly missing: keyof typeof NEEDED
@@ -87,7 +96,7 @@ export class SocketTakenError extends MusterError {
 /** The agent refused the request and changed nothing. The message says what to do. */
 export class RefusedError extends MusterError {
   readonly code = 'API_REFUSED'
-  /** The reason as a code, if it has one. */
+  /** The reason for the refusal in machine-readable form, if available. */
   readonly why: Why | undefined
   constructor(message: string, why?: Why) {
     super(message)
@@ -95,7 +104,7 @@ export class RefusedError extends MusterError {
   }
 }
 
-/** Nothing was found for the name in the request, or no balancer answered. */
+/** Nothing was found for the name in the request, or no load balancer responded. */
 export class NotFoundError extends MusterError {
   readonly code = 'API_NOT_THERE'
 }

@@ -1,7 +1,7 @@
 import { formatAge } from '../../base/tools/index.ts'
 import type { HistoryRecord } from './responses/index.ts'
 
-/** A record as the texts of one line in `muster history`. */
+/** The columns of the line that `muster history` prints for an event log record. */
 export interface RecordColumns {
   readonly who: string
   readonly what: string
@@ -14,7 +14,10 @@ const CHANGES_SHOWN = 3
 const TAGS_SHOWN = 4
 const NONE = '-'
 
-/** Formats a record. Ignores fields that are missing or of a wrong type: the event log cuts long records. */
+/**
+ * Formats an event log record as columns. Fields that are missing or have the wrong type are ignored,
+ * because the event log truncates long records.
+ */
 export function columnsOf(record: HistoryRecord): RecordColumns {
   const defaults = { who: NONE, what: record.kind, why: '', how: NONE, took: NONE }
   const columns = Object.entries(COLUMNS[record.kind]?.(record) ?? {})
@@ -22,7 +25,10 @@ export function columnsOf(record: HistoryRecord): RecordColumns {
   return { ...defaults, ...Object.fromEntries(filled) }
 }
 
-/** One function for each kind of record. `columnsOf` fills missing and empty columns. */
+/**
+ * The formatter for each kind of record. `columnsOf` supplies defaults for the columns that a formatter
+ * omits or leaves empty.
+ */
 const COLUMNS: Readonly<Record<string, (record: Fields) => Partial<RecordColumns>>> = {
   member: ({ member, event, seenBy, before, after }) => {
     const eventText = EVENT_TEXTS[textOf(event)] ?? textOf(event)
@@ -121,7 +127,7 @@ function tagChangeText(key: string, before: unknown, after: unknown): string {
   return after === undefined ? `-${key}` : `${key}=${textOf(before)} → ${key}=${textOf(after)}`
 }
 
-/** Lists the changed servers of a receipt, which records a change of HAProxy. */
+/** Describes the server changes in a receipt, which is the record of a change to HAProxy. */
 function changesText(record: Fields): string {
   const changes = listOf(record['changes'])
   if (changes.length === 0) return 'no server changed'
@@ -163,7 +169,10 @@ function pidText(pid: unknown): string {
   return typeof pid === 'number' ? `pid ${pid}` : ''
 }
 
-/** Puts text on one line, because error messages of HAProxy can have several lines. */
+/**
+ * Converts a string or number to a single line of text, and anything else to an empty string. Line
+ * breaks are removed because HAProxy's error messages can span several lines.
+ */
 function textOf(value: unknown): string {
   if (typeof value === 'number') return String(value)
   return typeof value === 'string' ? value.replaceAll(/\s*\n\s*/g, ' ') : ''

@@ -1,7 +1,7 @@
 /**
- * The client side of the agent's HTTP API: the types of all requests and responses, and a client for the
- * unix socket. The types are derived from the tables of routes. This file does not load zod, so that
- * commands start quickly. The HTTP servers are exported by `server.ts`.
+ * The client side of the agent's HTTP API. It provides a client for the Unix socket, and the types of
+ * all requests and responses, which are derived from the route tables. This file doesn't load zod, so
+ * that commands start quickly. The HTTP servers are exported by `server.ts`.
  */
 export { waitForCertificates } from './drivers/certificate-wait.ts'
 export {

@@ -1,4 +1,7 @@
-/** The report in the text format of Prometheus: https://prometheus.io/docs/instrumenting/exposition_formats/ */
+/**
+ * Formats the health report in the Prometheus text format:
+ * https://prometheus.io/docs/instrumenting/exposition_formats/
+ */
 import { groupBy } from '../../base/tools/index.ts'
 import type {
   HealthReport,
@@ -11,8 +14,8 @@ import type {
 } from './responses/index.ts'
 
 /**
- * The requests of a pool, counted since this agent's start. They cover only this balancer: Prometheus
- * adds up the numbers of all balancers.
+ * A pool's request statistics since this agent started. They only cover this load balancer, because
+ * Prometheus adds up the numbers from all load balancers.
  */
 export interface PoolMetrics {
   readonly requests: number
@@ -20,8 +23,8 @@ export interface PoolMetrics {
   readonly clientErrors: number
   readonly waiting: number
   /**
-   * The histogram of response times: `count` responses took at most `msMax`. The last `msMax` is infinite.
-   * Empty without an access log.
+   * The cumulative histogram of response times. In each bucket, `count` responses took at most `msMax`,
+   * and the last bucket's `msMax` is infinite. Empty if there is no access log.
    */
   readonly responses: readonly { readonly msMax: number; readonly count: number }[]
   readonly timesSumMs: number
@@ -48,12 +51,13 @@ export function metricsText(
   schedules: readonly ScheduleReport[] = [],
   volumes: readonly VolumeReport[] = [],
 ): string {
-  // The empty name stands for what has reached no pool.
+  // The empty pool name stands for requests that didn't reach any pool.
   const pools = [...report.pools.map(({ name }) => name), '']
   const totalOf = new Map(pools.map(name => [name, metricsOf(name)]))
   const byPool = (value: (pool: string) => number | undefined): Sample[] =>
     pools.map(pool => [{ pool }, value(pool)])
-  // A host name can have several certificates. The one that ends first must be the last sample.
+  // A domain can have several certificates. Put the certificate that expires first at the end, because
+  // `metric` only keeps the last sample with the same labels.
   const latestEndFirst = report.routes.toSorted(
     (a, b) => (b.certificateEndMs ?? 0) - (a.certificateEndMs ?? 0),
   )
@@ -112,8 +116,8 @@ export function metricsText(
 }
 
 /**
- * Formats the metrics that come from the access log. URL paths are not used as labels, because visitors
- * choose them, and a key with the role `metrics` must not reveal them.
+ * Formats the metrics that come from the access log. URL paths aren't used as labels, because clients
+ * choose them, and because a key with the `metrics` role must not reveal them.
  */
 function logMetrics(pools: ReadonlyMap<string, PoolMetrics | undefined>): string[] {
   const known = [...pools].flatMap(([pool, metrics]) => (metrics ? { pool, ...metrics } : []))
@@ -318,7 +322,8 @@ function metric(shortName: string, help: string, samples: readonly Sample[]): st
 
 function labelsText(labels: Sample[0]): string {
   const pairs = Object.entries(labels).map(([key, value]) => {
-    // The format has no escapes for control characters, except for the end of a line.
+    // Replace control characters, because the Prometheus format has no escape sequences for them,
+    // except for newlines.
     const escaped = value.replace(/["\\]/g, '\\$&').replace(/\p{C}/gu, '?')
     return `${key}="${escaped}"`
   })

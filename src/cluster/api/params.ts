@@ -1,13 +1,16 @@
 /**
- * Schemas for the query parameters of a URL. Each schema parses a text into a typed value. Handlers
- * receive that type, and clients pass it. Error messages are worded to follow the parameter's name, as
- * in `force: must be 1 or 0`.
+ * Schemas for the query parameters of a URL. Each schema parses a string into a typed value, which is
+ * the type that clients pass and handlers receive. The error messages are worded to follow the
+ * parameter's name, as in `force: must be 1 or 0`.
  */
 import * as z from 'zod'
 import { RANGES } from './responses/constants.ts'
 import { reasonProblem } from './reason.ts'
 
-/** The longest wait for a drain: 30 days. Without a maximum, the wait could end at a date that JavaScript cannot format. */
+/**
+ * The longest time that a request may wait for a drain, which is 30 days. Without a limit, the deadline
+ * could be a date that JavaScript can't format.
+ */
 export const DRAIN_WAIT_MS_MAX = 30 * 24 * 3_600_000
 const SUBJECT_CHARACTERS_MAX = 256
 const SHORT_TEXT_CHARACTERS_MAX = 200
@@ -17,18 +20,19 @@ const TIME = /^\d{4}-\d\d-\d\dT[\d:.]{5,20}(?:Z|[+-]\d\d:?\d\d)$/
 
 export const text = z.preprocess(unlessEmpty, z.string(MISSING))
 
-/** An optional text. An empty text counts as absent. */
+/** An optional string. An empty string is treated as absent. */
 export const optionalText = z.preprocess(unlessEmpty, z.string().optional()).optional()
 
-/** A text that is cut if it is too long. */
+/** A string that is truncated if it is too long. */
 export const shortText = text.overwrite(given => given.slice(0, SHORT_TEXT_CHARACTERS_MAX))
 export const optionalShortText = optionalText.overwrite(given =>
   given?.slice(0, SHORT_TEXT_CHARACTERS_MAX),
 )
 
 /**
- * An optional parameter that narrows a change, such as `pool`. An empty value is refused: it may come
- * from an unset shell variable, and without the filter the request would change too much.
+ * An optional parameter that narrows the scope of a change, such as `pool`. An empty value is rejected,
+ * because it may come from an unset shell variable, and without the filter the request would change
+ * more than intended.
  */
 export const filter = z.string().min(1, 'is empty; give it a value, or leave it out').optional()
 
@@ -52,12 +56,18 @@ export const reason = z
 
 export const range = z.enum(RANGES, `must be one of ${RANGES.join(', ')}`).default('1h')
 
-/** A yes-or-no parameter. An unknown word is refused, so that `dry-run=yes` does not apply a change. */
+/**
+ * An optional boolean parameter. Unknown values are rejected instead of being read as false, so that
+ * `dry-run=yes` doesn't apply a change.
+ */
 export const flag = z
   .stringbool({ truthy: ['1', 'true'], falsy: ['0', 'false'], error: 'must be 1 or 0' })
   .optional()
 
-/** @param range for example `z.int().max(10)` */
+/**
+ * Returns the schema for a parameter that is a whole number.
+ * @param range the constraints on the number, for example `z.int().max(10)`
+ */
 export function wholeNumber(range = z.int().min(0)) {
   return z
     .string(MISSING)
@@ -66,7 +76,9 @@ export function wholeNumber(range = z.int().min(0)) {
     .pipe(range)
 }
 
-/** A time to wait, in milliseconds. A longer one is shortened to `msMax`. */
+/**
+ * Returns the schema for an optional wait time in milliseconds. Larger values are reduced to `msMax`.
+ */
 export function wait(msMax: number) {
   const shortened = z
     .int()
@@ -75,7 +87,10 @@ export function wait(msMax: number) {
   return wholeNumber(shortened).optional()
 }
 
-/** A Unix time in milliseconds. The URL can also have it in ISO 8601. */
+/**
+ * An optional timestamp, which is parsed to a Unix time in milliseconds. In the URL, it can be given
+ * either in milliseconds or in ISO 8601 format.
+ */
 export const time = z
   .string()
   .refine(given => given === '' || !Number.isNaN(unixMsOf(given)), {
@@ -86,7 +101,7 @@ export const time = z
   .pipe(z.int().min(0).optional())
   .optional()
 
-/** An optional list of some of these words, separated by commas. */
+/** Returns the schema for an optional comma-separated list, whose items must all be in `words`. */
 export function listOf<const Word extends string>(words: readonly Word[]) {
   const word = z.enum(words, {
     error: ({ input }) => `"${String(input)}" is not one of ${words.join(', ')}`,

@@ -1,6 +1,9 @@
 import type { ClientRequestOf, ApiEndpoint, RawRequest, RequestOf } from './endpoints.ts'
 
-/** Writes the parameters of a request into its path. Leaves out those that are undefined or false. */
+/**
+ * Converts a typed request to an HTTP request, with its parameters in the query string. Parameters that
+ * are undefined or false are omitted.
+ */
 export function toRawRequest<E extends ApiEndpoint>(
   endpoint: E,
   request?: ClientRequestOf<E> | RequestOf<E>,

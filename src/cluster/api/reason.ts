@@ -1,7 +1,10 @@
 /** The maximum length of an operator's reason. It must fit into an entry of the shared state. */
 const REASON_CHARACTERS_MAX = 200
 
-/** Returns an error message if an operator's reason is invalid. */
+/**
+ * Returns an error message if the reason that an operator gave for a command is invalid. Returns
+ * undefined if the reason is valid or absent.
+ */
 export function reasonProblem(reason: string | undefined): string | undefined {
   if (reason === undefined) return undefined
   if (reason !== '' && reason.length <= REASON_CHARACTERS_MAX && !/\p{C}/u.test(reason))

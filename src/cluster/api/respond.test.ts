@@ -5,7 +5,10 @@ import { respond } from './respond.ts'
 import { routeOf } from './route.ts'
 import { ROUTES } from './routes.ts'
 
-/** Returns the request as the handler gets it, or else the error. */
+/**
+ * Returns the parsed request as the handler receives it, or the error response if the request is
+ * invalid.
+ */
 async function read(method: string, url: string): Promise<unknown> {
   const [path = '', search] = url.split('?')
   const endpoint = `${method} ${path}`

@@ -10,13 +10,19 @@ export interface Received extends RequestSender {
   readonly method: string
   readonly path: string
   readonly query: URLSearchParams
-  /** Reads the JSON body. @throws ApiResponseError if it is too large, or no JSON */
+  /**
+   * Reads the body and parses it as JSON.
+   * @throws ApiResponseError if the body is too large or isn't valid JSON
+   */
   readonly readBody: () => Promise<unknown>
 }
 
 type Handler = (request: object, sender: RequestSender) => unknown
 
-/** Errors that the user can solve, with their HTTP status. 422: the configuration is wrong. */
+/**
+ * The HTTP status for each expected error code. These are errors that the user can fix, and 422 means
+ * that the configuration is invalid.
+ */
 const USER_ERRORS: Readonly<Record<string, number>> = {
   API_KEY_NEEDED: 409,
   API_PEER_UNREACHABLE: 502,
@@ -31,9 +37,10 @@ const USER_ERRORS: Readonly<Record<string, number>> = {
 }
 
 /**
- * Answers a request whose rights have been checked. With the parameter `node`, another agent answers it.
- * Never throws: after an error, the response contains the error's message. Unexpected errors are also logged.
- * @param backend undefined while the agent starts
+ * Produces the response to a request that has already been authorized. If the `node` parameter names
+ * another host, the request is forwarded to that host's agent. This never throws: an error becomes an
+ * error response, and unexpected errors are also logged.
+ * @param backend undefined while the agent is starting
  */
 export async function respond(
   route: ApiRoute,
@@ -56,7 +63,8 @@ export async function respond(
 }
 
 /**
- * Answers a request of this agent to itself, with the same checks and errors as for another agent.
+ * Handles a request that this agent sends to itself, with the same validation and errors as a request
+ * to another agent.
  * @throws RefusedError, NotFoundError or ApiResponseError
  */
 export async function respondToSelf(
@@ -72,7 +80,7 @@ export async function respondToSelf(
   throw errorOfStatus(response.status, (response.body as ErrorResponse).error)
 }
 
-/** Returns a response as JSON. Secrets are hidden, unless the route says otherwise. */
+/** Serializes a response body as JSON. Secrets are hidden, unless the route sets `showsSecrets`. */
 export function jsonOf(body: unknown, route: ApiRoute | undefined): string {
   const json = JSON.stringify(body)
   return route?.showsSecrets ? json : hideSecretsInJson(json)
@@ -103,16 +111,23 @@ async function passOn(route: ApiRoute, request: Received, node: string, backend:
   return await backend.ask(node, endpoint, await readRequest(route, request))
 }
 
-/** Returns the checked parameters and body. @throws ApiResponseError */
+/**
+ * Reads and validates a request's query parameters and body.
+ * @throws ApiResponseError if either is invalid
+ */
 async function readRequest(route: ApiRoute, { query, readBody }: Received): Promise<object> {
-  // `get` takes the first of several values, as the audit does.
+  // If a parameter is repeated, use its first value, because that is the value that the audit record
+  // shows.
   const given = Object.fromEntries([...query.keys()].map(name => [name, query.get(name)]))
   const params = route.query && parse(route.query, given, [])
   const body = route.body && { body: parse(route.body, await readBody(), ['body']) }
   return { ...params, ...body }
 }
 
-/** @throws ApiResponseError, whose message names the first invalid parameter or field */
+/**
+ * Validates a request's parameters or body against a schema.
+ * @throws ApiResponseError with a message that names the first invalid parameter or field
+ */
 function parse<T>(schema: z.ZodType<T>, given: unknown, place: readonly string[]): T {
   const result = schema.safeParse(given)
   if (result.success) return result.data

@@ -16,13 +16,19 @@ export const MIB = 1024 * KIB
 
 type Method = 'GET' | 'POST' | 'DELETE'
 
-/** The table in `routes.ts`. docs/reference/stability.md promises its routes. */
+/**
+ * The type of the public route table in `routes.ts`. These routes are covered by the compatibility
+ * guarantees in docs/reference/stability.md.
+ */
 export type PromisedRoutes = Readonly<Record<`${Method} /${string}`, PromisedRoute>>
 
-/** The routes of a module that only agents and Muster's own commands use. They can change in each version. */
+/**
+ * A module's internal routes, which only agents and Muster's own commands use. They may change in any
+ * version.
+ */
 export type InternalRoutes = Readonly<Record<`${Method} /internal/${string}`, InternalRoute>>
 
-/** A row whose `rights` have `cluster` must set `isCommand`. */
+/** The definition of a route. If its `rights` include `cluster`, it must also set `isCommand`. */
 export type ApiRoute = Route &
   ({ readonly isCommand: boolean } | { readonly rights: readonly Exclude<Caller, 'cluster'>[] })
 
@@ -30,7 +36,10 @@ export type PromisedRoute = ApiRoute & {
   /** One or two sentences for schema/openapi.json. */
   readonly summary: string
   readonly response: keyof typeof responses
-  /** The generated documents describe no body. */
+  /**
+   * Public routes can't have a request body, because the generated API documentation doesn't describe
+   * bodies.
+   */
   readonly body?: never
 }
 
@@ -38,31 +47,42 @@ type InternalRoute = ApiRoute & { readonly rights: readonly ('socket' | 'cluster
 
 interface Route {
   /**
-   * The callers that may use the route. If the list has `cluster`, a client can add the parameter `node`,
-   * and the agent forwards the request to that node.
+   * The callers that may use the route. If the list includes `cluster`, a client can add the `node`
+   * parameter to have the agent forward the request to that node.
    */
   readonly rights: readonly Caller[]
   /**
-   * True if the route acts on this host, or answers with lines of its logs. Then only the agents in
-   * `cluster.allow_commands_from` may use it. A handler can also leave out the lines (`RequestSender`).
+   * True if the route changes something on this host, or responds with lines from its logs. Other
+   * agents may only use such a route if `cluster.allow_commands_from` allows them. Alternatively, a
+   * handler can omit the log lines itself (see `RequestSender`).
    */
   readonly isCommand?: boolean
-  /** The parameters in the URL, made of the schemas in `params.ts`. Other parameters are ignored. */
+  /**
+   * The schema of the query parameters, built from the schemas in `params.ts`. Other parameters are
+   * ignored.
+   */
   readonly query?: z.ZodObject
   /**
-   * The schema of the request's JSON body, which has at most 64 KiB. Without a schema, no body is read.
-   * Put the sender's name into the URL parameter `user`, not into the body: the servers check only that
-   * parameter.
+   * The schema of the request's JSON body, which can be up to 64 KiB. Without a schema, the body isn't
+   * read. The sender's name belongs in the `user` query parameter rather than in the body, because the
+   * API servers only verify that parameter.
    */
   readonly body?: z.ZodType
   /**
-   * The schema of the response: its name in `responses/`, or a function that loads it. No table imports
-   * the schemas, because they take 3 MiB. An agent needs them only to check responses of other agents.
+   * The schema of the response, given either as its name in `responses/` or as a function that loads
+   * it. Route tables don't import the schemas directly, because they take 3 MiB of memory, and an agent
+   * only needs them to validate the responses of other agents.
    */
   readonly response: keyof typeof responses | (() => Promise<z.ZodType>)
-  /** The maximum size of another agent's response. A longer one is refused before it is parsed. Default: 16 KiB. */
+  /**
+   * The maximum size of another agent's response. A larger response is rejected before it is parsed.
+   * Default: 16 KiB.
+   */
   readonly responseBytesMax?: number
-  /** True if texts of the response go into this agent's sentences. They are then marked as foreign. */
+  /**
+   * True if strings from another agent's response end up in this agent's messages. Such strings are
+   * marked as quotations from the other agent.
+   */
   readonly hasSentences?: true
   /**
    * The format of the response. Default: JSON.
@@ -75,11 +95,15 @@ interface Route {
    * connection.
    */
   readonly isIdempotent?: true
-  /** True if only balancers have a handler. Other nodes say that they are not a balancer. */
+  /**
+   * True if only load balancers have a handler for the route. Other nodes respond that they aren't a
+   * load balancer.
+   */
   readonly isForBalancers?: true
   /**
-   * True if secrets in the response are not masked. Use it if the response only passes on foreign text,
-   * such as tags or log lines, or if the receiver needs the keys in the response.
+   * True if secrets in the response aren't masked. Use it if the response only relays text from
+   * elsewhere, such as tags or log lines, or if the recipient needs the keys that the response
+   * contains.
    */
   readonly showsSecrets?: true
   /**
@@ -97,14 +121,14 @@ export interface Audit {
    */
   readonly command: readonly [before: string, after?: string]
   /**
-   * The handler writes some requests to the event log itself. This field says which:
+   * Says which requests the handler records in the event log itself:
    * - `begun`: only successful requests.
-   * - `tried`: refused requests, too.
+   * - `tried`: both successful and refused requests.
    */
   readonly handlerRecords: 'begun' | 'tried'
 }
 
-/** Returns the row for a method and a path, such as `GET /v1/status`. */
+/** Looks up the route for an endpoint, such as `GET /v1/status`. */
 export function routeOf(
   routes: Readonly<Record<string, ApiRoute>>,
   endpoint: string,

@@ -1,15 +1,20 @@
 /**
- * The promised HTTP API as one table. The servers, the types of handlers and clients, and schema/openapi.json
- * all come from it. For a new route, add a row here, and a handler to the `api` of
- * a component in `agent/components/`. Then run `npx tsx scripts/renew.ts`. A route that only agents and
- * Muster's own commands use belongs into the `routes.ts` of its module instead.
+ * The route table of the public HTTP API. The servers, the types of handlers and clients, and
+ * schema/openapi.json are all derived from it.
+ *
+ * To add a route, add an entry here and a handler to the `api` of a component in `agent/components/`,
+ * and then run `npx tsx scripts/renew.ts`. A route that only agents and Muster's own commands use
+ * belongs in its module's `routes.ts` instead.
  */
 import * as z from 'zod'
 import { HISTORY_KINDS, ROLES } from './responses/constants.ts'
 import * as params from './params.ts'
 import { KIB, MIB, type PromisedRoutes } from './route.ts'
 
-/** The longest wait for new log lines. Another agent may pass the request on, so the wait must end before that agent's timeout. */
+/**
+ * The longest time that a request may wait for new log lines. The request may have been forwarded by
+ * another agent, so the wait must be shorter than that agent's timeout.
+ */
 const LOGS_WAIT_MS_MAX = 5_000
 const REPLICAS_MAX = 1_000
 const LINES_MAX = 10_000
@@ -45,9 +50,9 @@ export const ROUTES = {
   'GET /v1/status': {
     summary: 'Returns the state of this node, its services and its pools.',
     rights: ['socket', 'viewer', 'operator', 'cluster'],
-    isCommand: true, // its reasons and alerts quote log lines
+    isCommand: true, // because the response quotes log lines in its reasons and alerts
     response: 'AgentStatus',
-    responseBytesMax: 2 * MIB, // 1000 servers take 0.2 MB
+    responseBytesMax: 2 * MIB, // the status of 1000 servers takes 0.2 MB
   },
   'GET /v1/host': {
     summary: 'Returns the resource usage of this host and its services.',
@@ -88,7 +93,7 @@ export const ROUTES = {
         ),
     }),
     response: 'LogPage',
-    responseBytesMax: 4 * MIB, // a page has 256 KiB of text, and JSON needs up to 6 bytes for one
+    responseBytesMax: 4 * MIB, // a page has up to 256 KiB of text, and JSON escaping can turn 1 byte into 6
     showsSecrets: true,
   },
   'GET /v1/history': {
@@ -146,7 +151,7 @@ export const ROUTES = {
   'GET /v1/application': {
     summary: "Returns an application's status, replicas and recent deploys.",
     rights: ['socket', 'viewer', 'operator', 'cluster'],
-    isCommand: true, // its alerts quote log lines
+    isCommand: true, // because the alerts in the response quote log lines
     query: z.object({ name: params.text.describe('The name of an application.') }),
     response: 'ApplicationStatus',
     hasSentences: true,

@@ -3,8 +3,8 @@ import type { ScaleHost } from './responses/index.ts'
 const HOSTS_MAX = 8
 
 /**
- * Lists the replicas on each host, such as `2 on web-1, 1 on web-2, none on web-3 (drained)`. The
- * dashboard uses this text, too.
+ * Describes how many replicas run on each host, for example
+ * `2 on web-1, 1 on web-2, none on web-3 (drained)`. The CLI and the dashboard both use this text.
  */
 export function placesOf(hosts: readonly ScaleHost[]): string {
   const notedFirst = hosts.toSorted((a, b) => Number(b.note !== '') - Number(a.note !== ''))

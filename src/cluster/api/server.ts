@@ -1,6 +1,7 @@
 /**
- * The servers of the HTTP API: on the unix socket, for the holders of keys, and for other agents. They check
- * rights and requests by the tables of routes, and call the agent's handlers. This file loads zod.
+ * The three servers of the HTTP API: one on the Unix socket, one for callers with an API key, and one
+ * for other agents. They use the route tables to authorize and validate each request, and then call the
+ * agent's handlers. Unlike `index.ts`, this file loads zod.
  */
 export { checkResponse, loadResponseSchema } from './check-response.ts'
 export { KeyedApi } from './drivers/keyed-api.ts'

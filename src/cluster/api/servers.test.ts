@@ -1,4 +1,6 @@
-/** Tests the three servers together: who may send which request, and requests with a body. */
+/**
+ * Tests the three API servers together, covering who may send which request, and requests with a body.
+ */
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { type IncomingMessage, request } from 'node:http'
@@ -26,7 +28,10 @@ const peer = { ip: '127.0.0.1', port: 0 }
 const keys = new Keys(join(folder, 'keys.json'), { clock: systemClock, log: silentLog })
 const eventLog: AuditRecord[] = []
 
-/** Each handler answers with its request. Each other node is the one on the port for other agents. */
+/**
+ * Returns a backend whose handlers echo their request. Requests for any other node go to this test's
+ * one peer API server.
+ */
 function backendOf(node: string): ApiBackend {
   const handlerOf = (endpoint: string) =>
     routeOf(ALL_ROUTES, endpoint)?.format === 'events'
@@ -72,7 +77,10 @@ async function keyFor(role: Role): Promise<string | undefined> {
   return role === 'metrics' || role === 'traefik' ? secret : (await keys.exchange(secret))?.secret
 }
 
-/** Returns the endpoints that let a caller in. The status 400 means that a parameter is missing. */
+/**
+ * Returns the endpoints that a caller is allowed to use. A 400 counts as allowed, because it only means
+ * that a parameter is missing.
+ */
 async function allowedBy(
   statusOf: (raw: RawRequest) => Promise<number | undefined>,
 ): Promise<string[]> {
@@ -91,7 +99,8 @@ const allowedForAgent = (key: Buffer, query = '') =>
       (await askPeer('web-1', peer, { keys: [key] }, { method, path: path + query })).status,
   )
 
-// These lists repeat the table on purpose: a right over the network must be given in two places.
+// These lists deliberately duplicate the route table, so that network access to an endpoint has to be
+// granted in two places.
 const FOR_VIEWERS = [
   'GET /v1/addresses',
   'GET /v1/application',
@@ -225,7 +234,7 @@ test('each change that a key allows gets into the event log, also if its handler
   })
 })
 
-/** Adds a row to the table until the test ends. */
+/** Adds a route to the route table for the duration of the test. */
 function addRoute(endpoint: string, route: ApiRoute): void {
   Object.assign(ALL_ROUTES, { [endpoint]: route })
   onTestFinished(() => void Reflect.deleteProperty(ALL_ROUTES, endpoint))

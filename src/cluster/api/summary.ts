@@ -1,4 +1,7 @@
-/** Makes the status and the headline from alerts and counts. The agent, the commands and the page use it. Pure. */
+/**
+ * Pure functions that derive the overall status and its headline from alerts and request counts. The
+ * agent, the CLI and the dashboard all use them.
+ */
 import { alertText, bySeverity, isFault, type Severity } from '../../base/tools/alert-type.ts'
 import { formatCount, formatNumber, quoteLine, unquoteAgents } from '../../base/tools/format.ts'
 import { ifKnown, say } from '../../base/tools/sentences.ts'
@@ -12,7 +15,7 @@ import type {
   WhyReport,
 } from './responses/index.ts'
 
-/** An application, or a pool without one. */
+/** What a summary is limited to: an application, or a pool that doesn't belong to an application. */
 export interface SummaryScope {
   readonly name: string
   readonly pools: readonly string[]
@@ -36,10 +39,11 @@ export function summaryOf(report: Counted, scope?: SummaryScope): Summary {
   return summaryWith(alerts, countOf(report, scope, worstOf(alerts)))
 }
 
-/** Returns the summary for alerts whose count is known already. */
+/** Builds a summary from alerts and an already computed request count. */
 export function summaryWith(alerts: readonly Alert[], counted: SummaryCount | undefined): Summary {
   const alert = causeOf(worstOf(alerts), alerts)
-  const count = alert?.code === 'haproxy-down' ? undefined : counted // nobody counts what fails now
+  // Requests that fail while HAProxy is down aren't counted.
+  const count = alert?.code === 'haproxy-down' ? undefined : counted
   const sentences = [count && countText(count), alert && alertHeadline(alert)].filter(Boolean)
   return { status: statusOf(alerts), headline: sentences.join(' ') || 'No warnings.', count, alert }
 }
@@ -48,15 +52,18 @@ export function unknownSummary(headline: string): Summary {
   return { status: 'unknown', headline }
 }
 
-/** Returns the status that the worst alert gives. */
+/** Returns the overall status, which is determined by the most severe alert. */
 export function statusOf(alerts: readonly { readonly severity: Severity }[]): Status {
   return STATUSES[alerts.toSorted(bySeverity)[0]?.severity ?? 'info']
 }
 
 /**
- * Picks the alerts about an application or a pool, and those that cause them. A critical alert about no pool,
- * such as one about the shared address, counts for all pools. One about a domain counts for that domain's pools.
- * A fault on the visitors' way, such as a lost balancer or its hook, belongs to all that have a pool.
+ * Returns the alerts that concern an application or a pool, together with the alerts that caused them.
+ * An alert can concern a pool without naming it:
+ * - An alert about a domain concerns that domain's pools.
+ * - A critical alert that names no pool, such as an alert about a virtual IP, concerns all pools.
+ * - A fault between the clients and the pools, such as a failed load balancer or failover hook, also
+ *   concerns all pools.
  */
 export function alertsIn(
   { alerts, routes, balancers = [] }: Pick<Counted, 'alerts' | 'routes' | 'balancers'>,
@@ -78,12 +85,18 @@ export function alertsIn(
   return alerts.filter(alert => own.includes(alert) || own.some(({ cause }) => cause === alert.id))
 }
 
-/** Returns for example `web keeps crashing on web-2: "Error: no database"`. */
+/**
+ * Formats an alert's summary together with its error line, for example
+ * `web keeps crashing on web-2: "Error: no database"`.
+ */
 export function alertHeadline({ summary, errorLine }: Pick<Alert, 'summary' | 'errorLine'>): string {
   return say`${summary}${ifKnown`: ${quoteLine(errorLine)}` || '.'}`
 }
 
-/** Returns an alert without the marks around the words of other agents. `sources` must be shown with it. */
+/**
+ * Returns an alert without the markers that identify text quoted from other agents. The names of those
+ * agents are returned in `sources`, which the caller must display with the alert.
+ */
 export function plainAlert(alert: Alert): Alert & { readonly sources: readonly string[] } {
   const [summary, description, advice] = [
     unquoteAgents(alert.summary),
@@ -100,7 +113,10 @@ export function plainAlert(alert: Alert): Alert & { readonly sources: readonly s
   }
 }
 
-/** Returns for example `shop.example.org: 12 of 4,310 requests failed in the last 5 minutes.` */
+/**
+ * Formats a request count as a sentence, for example `shop.example.org: 12 of 4,310 requests failed in
+ * the last 5 minutes.`
+ */
 export function countText({ name, requests, failed, withoutPool = 0, missing }: SummaryCount): string {
   const count =
     requests === 0
@@ -111,7 +127,7 @@ export function countText({ name, requests, failed, withoutPool = 0, missing }: 
   return say`${ifKnown`${name}: `}${count} in the last 5 minutes${early}${ifKnown`, not counting requests to ${missing}`}.`
 }
 
-/** Returns the sentences of `muster why`. The first one is the answer. */
+/** Returns the lines that `muster why` prints. The first line is the main explanation. */
 export function whyLines({
   alerts,
   states,
@@ -131,7 +147,8 @@ function worstOf(alerts: readonly Alert[]): Alert | undefined {
 
 function causeOf(alert: Alert | undefined, all: readonly Alert[]): Alert | undefined {
   const cause = all.find(({ id }) => id === alert?.cause)
-  // Another agent could send a cycle.
+  // Remove each visited alert from the list, because another agent could send alerts whose causes form
+  // a cycle.
   return cause === undefined
     ? alert
     : causeOf(
@@ -140,7 +157,11 @@ function causeOf(alert: Alert | undefined, all: readonly Alert[]): Alert | undef
       )
 }
 
-/** Counts the requests of the scope. Without one, names a pool if most failures are there, or only the alert is. */
+/**
+ * Counts the recent requests in `scope`. Without a scope it counts all requests, but narrows the count
+ * to one pool if that pool has more than half of the failures, or if nothing failed and `alert`
+ * concerns only that pool.
+ */
 function countOf(report: Counted, scope?: SummaryScope, alert?: Alert): SummaryCount | undefined {
   const { recent, routes, pools } = report
   if (recent === undefined) return undefined

@@ -2,12 +2,15 @@ import type { Serf } from '../../gossip/serf/index.ts'
 import type { ClusterAlert } from './sentences.ts'
 
 const TIMEOUT_MS = 3_000
-/** This many members get the query directly, so that the check need not wait for gossip. */
+/**
+ * The query is sent directly to this many members, so that the check doesn't have to wait for gossip to
+ * spread it.
+ */
 const DIRECT_MAX = 3
 
 /**
- * Sends a Serf query, and returns an alert if no other member acknowledges it. A node that is alone must
- * get its own acknowledgement. Never throws.
+ * Sends a Serf query, and returns an alert if no other member acknowledges it. If this node is the only
+ * member, its own acknowledgment is enough. Never throws.
  */
 export async function checkQueries(serf: Serf): Promise<ClusterAlert[]> {
   if (serf.state() !== 'alive') return []

@@ -1,4 +1,4 @@
-/** node: starts gossip for this node, and joins the cluster. */
+/** Starts gossip for this node, and joins the cluster. */
 export { keyAlerts, startNodeGossip } from './start-gossip.ts'
 export { checkQueries } from './check-queries.ts'
 export { KeyHistory } from './key-history.ts'

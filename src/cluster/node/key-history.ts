@@ -1,31 +1,41 @@
 /**
- * Tells a rotation of the cluster key from a new key. In a rotation, the old and the new key are installed
- * together for a moment. A new key is written into the configuration, usually after a theft.
+ * Distinguishes a rotation of the cluster key from its replacement by a completely new key. During a
+ * rotation, the old and new keys are briefly installed together. A completely new key is written
+ * directly into the configuration, usually because the old key was stolen.
  */
 import { createHash } from 'node:crypto'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { type Clock, type Log, messageOf, type Scope, StateFile } from '../../base/tools/index.ts'
 
-/** How often the keys are compared with the file. The keyring has no event for a change. */
+/**
+ * How often the installed keys are compared with the saved hashes. Polling is necessary because the
+ * keyring doesn't emit an event when it changes.
+ */
 const CHECK_MS = 1_000
 
 export class KeyHistory {
   readonly #file: StateFile<string[]>
-  /** Hashes of the keys that the file has. */
+  /** The key hashes that are saved in the state file. */
   #saved: readonly string[] = []
 
   constructor(stateDir: string) {
     this.#file = new StateFile(join(stateDir, 'cluster-key-ids.json'), z.array(z.string()))
   }
 
-  /** True if the previous agent had keys, and none of them is among `keys`. Never throws. */
+  /**
+   * Returns true if the cluster key was replaced, meaning that the previous agent had keys and none of
+   * them is in `keys`. Never throws.
+   */
   async isNew(keys: readonly Uint8Array[] = []): Promise<boolean> {
     this.#saved = (await this.#file.read().catch(() => undefined)) ?? []
     return this.#saved.length > 0 && !keys.some(key => this.#saved.includes(idOf(key)))
   }
 
-  /** Saves hashes of the installed keys, now and after each change, until `scope` ends. */
+  /**
+   * Saves the hashes of the installed keys now, and again whenever the keys change, until `scope` is
+   * disposed.
+   */
   async follow(
     keys: () => readonly Uint8Array[],
     { clock, log }: { readonly clock: Clock; readonly log: Log },

@@ -1,7 +1,10 @@
 import { formatAddress, type Log } from '../../base/tools/index.ts'
 import { isMemberEvent, type SerfEvent } from '../../gossip/serf/index.ts'
 
-/** `member-update` is left out, because tags change whenever a service starts or stops. */
+/**
+ * The log message for each member event. `member-update` isn't logged, because tags change whenever a
+ * service starts or stops.
+ */
 const SENTENCES: Partial<Record<SerfEvent['kind'], string>> = {
   'member-join': 'a member joined',
   'member-leave': 'a member left',

@@ -3,16 +3,18 @@ import type { Serf } from '../../gossip/serf/index.ts'
 import { otherBalancers } from '../tags/index.ts'
 
 const INTERVAL_MS = 1_000
-/** Average number of pings that each balancer gets per second, from all members together. */
+/**
+ * The average number of pings that each load balancer receives per second, from all members combined.
+ */
 const PINGS_PER_SECOND = 4
 
 /**
- * Pings the balancers in turn, with at most one ping each second. This helps a restarted balancer,
- * which may know no members until one pings it. Without these pings, it would wait some seconds for a
- * normal gossip probe.
+ * Pings the load balancers in turn, sending at most one ping per second. This helps a restarted load
+ * balancer, which may not know any members until one of them pings it. Without these pings, it would
+ * have to wait several seconds for a regular gossip probe.
  */
 export function pingBalancers(serf: Serf, { clock, random }: Deps, scope: Scope): void {
-  let round = random.below(1000) // so that members begin with different balancers
+  let round = random.below(1000) // so that members start with different load balancers
   let timer: Timer | undefined
   const ping = () => {
     if (serf.state() === 'shutdown') return

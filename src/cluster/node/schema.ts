@@ -23,7 +23,7 @@ const peers = listOf(
     ),
 ).prefault([])
 
-/** The settings of gossip. Most have the same name as in Serf. Durations are in ms. */
+/** The gossip settings, most of which have the same names as in Serf. Durations are in milliseconds. */
 export const cluster = section({
   bind: address(7946)
     .prefault('0.0.0.0:7946')
@@ -144,11 +144,14 @@ export const cluster = section({
     .describe('Makes the agent exit on SIGINT without leaving the cluster.'),
 })
 
-/** The settings of this node in the cluster, completed with the host's name, addresses and keys. */
+/** This node's cluster settings, after the host's name, addresses and keys have been filled in. */
 export interface NodeSettings {
-  /** `isNamed`: the user has set `name`. Otherwise `name` is the host's name. */
+  /** `isNamed` is true if the user chose `name`. Otherwise, `name` is the machine's host name. */
   readonly node: { readonly name: string; readonly isNamed: boolean }
-  /** `keys`: the keys of gossip, the primary key first. Undefined: gossip is not encrypted. */
+  /**
+   * The `cluster` settings. `keys` lists the gossip encryption keys with the primary key first, and is
+   * undefined if gossip isn't encrypted.
+   */
   readonly cluster: Omit<z.output<typeof cluster>, 'balancer_key'> & {
     readonly balancer_key: Uint8Array | undefined
     readonly snapshot: string

@@ -1,9 +1,12 @@
 /** The alerts about this node's membership in the cluster, and their messages. */
 import { type AlertTypes, say, sentenceMaker } from '../../base/tools/index.ts'
 
-/** A fault of the keys, the address or the connections of this node. */
+/** A problem with this node's keys, its address, or its connections to other members. */
 export type ClusterAlert =
-  /** The setting at `place` has the address `ip`, but this host now has `present`. */
+  /**
+   * The setting at `place` specifies the address `ip`, which this host no longer has. `present` lists
+   * the host's current addresses.
+   */
   | {
       readonly code: 'address-gone'
       readonly place: string
@@ -12,18 +15,21 @@ export type ClusterAlert =
     }
   /** After a restart, the agent would use a different key than it uses now. */
   | { readonly code: 'next-cluster-key' | 'next-balancer-key' }
-  /** No other member has acknowledged a Serf query of this node. */
+  /** No other member acknowledged a Serf query from this node. */
   | { readonly code: 'queries-unanswered' }
   /** The shared state is nearly full. */
   | { readonly code: 'state-full' }
-  /** The shared state has an entry that is more than a day ahead of this host's clock. */
+  /**
+   * The shared state contains an entry whose timestamp is more than a day ahead of this host's clock.
+   */
   | { readonly code: 'state-ahead'; readonly writer: string }
-  /** Serf's RPC is on TCP, and needs no key. */
+  /** Serf's RPC is served over TCP without requiring a key. */
   | { readonly code: 'rpc-open'; readonly address: string }
   /** Gossip is not encrypted, and other hosts can reach it. */
   | { readonly code: 'no-cluster-key'; readonly address: string }
   /**
-   * This agent cannot ask `node` in the background: the key is missing, or the requests keep failing.
+   * This agent's background requests to `node` aren't working, either because a key is missing or
+   * because they keep failing.
    */
   | {
       readonly code: 'cannot-ask'
@@ -32,7 +38,7 @@ export type ClusterAlert =
       readonly problem: string
     }
 
-/** The shared part of all alerts about an agent that cannot ask another one. */
+/** The fields shared by all alerts about an agent that can't query another agent. */
 export const CANNOT_ASK = {
   code: 'cannot-ask',
   topic: 'member',
@@ -41,7 +47,7 @@ export const CANNOT_ASK = {
   next: 'Open port 7947 (api.peer_port) between the hosts, and make sure that all hosts have the same cluster.encrypt. All load balancers also need the same cluster.balancer_key',
 } as const
 
-/** The shared part of all alerts about a missing key. */
+/** The fields shared by all alerts about a missing key. */
 export const NO_KEY = {
   code: 'no-cluster-key',
   topic: 'host',

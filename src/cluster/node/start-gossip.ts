@@ -14,11 +14,12 @@ import type { NodeSettings } from './schema.ts'
 import { type ClusterAlert, toSentence } from './sentences.ts'
 
 /**
- * The node's settings, with `whereIs` to find where a setting was written, such as `muster.yaml:12:3`.
+ * The node's settings, together with `origin.whereIs`, which returns the place where a setting was
+ * written, such as `muster.yaml:12:3`.
  */
 type PlacedSettings = NodeSettings & { readonly origin: { whereIs(path: string): string | undefined } }
 
-/** This host does not have the address of `cluster.bind`. Gossip was not started. */
+/** Gossip couldn't be started, because this host doesn't have the address in `cluster.bind`. */
 class AddressGoneError extends MusterError {
   readonly code = 'AGENT_ADDRESS_GONE'
 
@@ -31,8 +32,8 @@ class AddressGoneError extends MusterError {
 }
 
 /**
- * Starts gossip with this node's settings. It ends with `scope`.
- * @throws AddressGoneError, and the errors of `startSerf`
+ * Starts gossip with this node's settings. Gossip stops when `scope` is disposed.
+ * @throws AddressGoneError, or any error from `startSerf`
  */
 export async function startNodeGossip(
   config: PlacedSettings,
@@ -53,7 +54,10 @@ export async function startNodeGossip(
   return serf
 }
 
-/** Returns an alert if gossip has no key and other hosts can reach it, so that anybody can join. */
+/**
+ * Returns an alert if gossip is unencrypted and reachable from other hosts, because anyone could then
+ * join the cluster.
+ */
 export function keyAlerts({ cluster: { keys, bind } }: NodeSettings): ClusterAlert[] {
   const isOpen = keys === undefined && !/^127\.|^::1$/.test(bind.ip)
   return isOpen ? [{ code: 'no-cluster-key', address: formatAddress(bind) }] : []

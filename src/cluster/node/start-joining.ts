@@ -13,8 +13,8 @@ interface JoiningDeps extends Deps {
 const JOIN_EARLY_MS_MAX = 5_000
 
 /**
- * Tries for up to 5 s to join the cluster while the agent is still starting. Resolves even if nobody
- * answers.
+ * Tries for up to 5 s to join the cluster while the agent is still starting. Resolves even if no member
+ * responds.
  */
 export async function joinEarly(
   config: NodeSettings,
@@ -28,7 +28,10 @@ export async function joinEarly(
   await ended
 }
 
-/** Joins the cluster in the background. Joins again whenever a member of the join list is missing. */
+/**
+ * Joins the cluster in the background, and joins again whenever a member on the join list is missing
+ * from the cluster.
+ */
 export function startJoining(config: NodeSettings, deps: JoiningDeps, scope: Scope): void {
   scope.run(async signal => {
     await deps.whenReady(signal)

@@ -1,6 +1,6 @@
 /**
- * peers: asks other agents. Most questions are HTTPS requests for routes of the API. A few are
- * Serf queries, which decision 48 lists.
+ * Sends requests to other agents. Most of them are HTTPS requests to API routes. A few are Serf
+ * queries, which are listed in decision 48.
  */
 export { type BalancerStreams, type Peers, startPeers } from './peers.ts'
 export { type Call, isOwnQuery, type PeerQueries, peerQueries } from './queries.ts'

@@ -8,14 +8,14 @@ type CannotAsk = Extract<ClusterAlert, { code: 'cannot-ask' }>
 export type Purpose = CannotAsk['purpose']
 
 /**
- * The time after which failing requests raise an alert. Gossip detects a dead host sooner. So the alert
- * is only about hosts that are alive, but do not answer.
+ * How long requests to a host must keep failing before an alert is raised. Gossip detects a dead host
+ * sooner than this, so the alert only fires for hosts that are alive but don't respond.
  */
 const WARN_AFTER_MS = 30_000
-/** A node's failure is forgotten if the node has not been asked again for this long. */
+/** A failure is forgotten if no further request to that node has failed for this long. */
 const FORGET_AFTER_MS = 60_000
 
-/** Turns the errors of requests in the background into alerts, because nobody would see them otherwise. */
+/** Turns failures of background requests into alerts, because they would otherwise go unnoticed. */
 export class Outages {
   readonly #clock: Pick<Clock, 'nowMs'>
   readonly #outages = new Map<string, { alert: CannotAsk; warnsAtMs: number; lastMs: number }>()
@@ -24,7 +24,10 @@ export class Outages {
     this.#clock = clock
   }
 
-  /** Records the result of a request to a node. @param failure undefined if the node has answered */
+  /**
+   * Records the result of a request to a node.
+   * @param failure undefined if the node responded
+   */
   note(purpose: Purpose, node: string, failure?: Error): void {
     const key = `${purpose} ${node}`
     const lacksKey = failure instanceof KeyNeededError

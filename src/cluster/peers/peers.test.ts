@@ -7,7 +7,8 @@ import { ALL_ROUTES } from '../../agent/routes.ts'
 test('a member cannot pass the stream that a balancer opens to it on to another balancer', async () => {
   await using scope = new Scope()
   const [ip, port] = ['127.0.0.1', freePort(systemRandom)]
-  // Whatever connects to the impostor arrives at the balancer.
+  // The impostor shares the load balancer's address, so every connection to the impostor reaches the
+  // load balancer.
   const members = ['lb-1', 'impostor'].map(name => ({ name, ip, port: 1, status: 'alive' }))
   const serf = { members: () => members, local: () => members[0] }
   const config = {

@@ -15,22 +15,26 @@ import type { NodeSettings } from '../node/schema.ts'
 import { type PeerQueries, peerQueries } from './queries.ts'
 import { type PeerRequests, peerRequests } from './requests.ts'
 
-/** A member can invent others, but it can answer for them only at its own IP address, and only with the cluster key. */
+/**
+ * The maximum number of members at one IP address that are sent requests using the cluster key. This
+ * limits the effect of a malicious member that invents other members, because it can only respond for
+ * them at its own IP address, and only with the cluster key.
+ */
 const ASKED_AT_ONE_IP_MAX = 32
 
 interface PeersDeps {
   readonly clock: Clock
   readonly log: Log
   readonly serf: Serf
-  /** Undefined if gossip is not encrypted. */
+  /** The cluster keys, or undefined if gossip isn't encrypted. */
   readonly cluster: ClusterKeys | undefined
   readonly routes: RouteTable
   readonly backend: () => ApiBackend | undefined
 }
 
 /**
- * The interface for all questions to other agents. Prefer `ask`. Decision 48 lists the few reasons to
- * use a Serf query instead.
+ * The interface for all requests to other agents. Prefer `ask`, which uses HTTPS. Decision 48 lists the
+ * few reasons to use a Serf query instead.
  */
 export interface Peers extends PeerRequests, PeerQueries {
   /**
@@ -38,13 +42,22 @@ export interface Peers extends PeerRequests, PeerQueries {
    * missing.
    */
   readonly balancerStreams: BalancerStreams | undefined
-  /** True if `cluster.allow_commands_from` is not set, or has the address of this member. */
+  /**
+   * Returns true if `node` may send commands to this agent, meaning that `cluster.allow_commands_from`
+   * is unset or includes that member's address.
+   */
   mayCommand(node: string): boolean
 }
 
-/** Streams of bytes between two agents that both have the balancer key. Whoever gets a stream must close it. */
+/**
+ * Byte streams between two agents that both have the balancer key. The code that opens or accepts a
+ * stream must close it.
+ */
 export interface BalancerStreams {
-  /** @throws if the agent does not answer, has another key, or refuses the stream */
+  /**
+   * Opens a stream to the agent on `node`.
+   * @throws if that agent doesn't respond, has a different key, or refuses the stream
+   */
   open(node: string, signal: AbortSignal): Promise<Duplex>
   /**
    * Called when `node` opens a stream to this agent. Returns the function that takes over the stream, or
@@ -54,9 +67,9 @@ export interface BalancerStreams {
 }
 
 /**
- * Starts the server and the clients with which agents ask each other. Without a cluster key, only Serf
- * queries work. If the port is in use, other agents cannot ask this node, but this node can still ask
- * them.
+ * Starts the server and the clients that agents use to send requests to each other. Without a cluster
+ * key, only Serf queries work. If the peer port is already in use, other agents can't reach this node,
+ * but this node can still send requests to them.
  */
 export async function startPeers(
   {
@@ -93,12 +106,13 @@ export async function startPeers(
       : undefined
   const acceptStream = (path: string) => {
     const query = new URLSearchParams(path.slice('/?'.length))
-    // A member without the key can pass a connection on to another balancer.
+    // Check that the stream is meant for this node, because even a member without the balancer key can
+    // relay a connection to a different load balancer.
     const isForThisNode = query.get('to') === serf.local().name
     return isForThisNode ? balancerStreams?.accept?.(query.get('from') ?? '') : undefined
   }
   if (clusterKeys !== undefined && api.peer_port !== false) {
-    // With port 0, the system has chosen the port of gossip.
+    // If `cluster.bind` has port 0, use the gossip port that the operating system chose.
     const address = { ip: cluster.bind.ip, port: portFor(cluster.bind.port || serf.local().port) }
     const deps = {
       log: componentLog(log, 'api'),

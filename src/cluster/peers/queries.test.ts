@@ -13,7 +13,10 @@ const CALL: Call<{ pool: string }, number> = {
 
 type Query = Parameters<Serf['query']>[0]
 
-/** Returns the peers of a node whose queries get these texts as responses, and never reach their time limit. */
+/**
+ * Returns the peers of a node whose queries receive `responses`, keyed by sender. A query throws
+ * instead of timing out if it waits for more responses.
+ */
 function clusterWith(responses: Record<string, string>) {
   const sent: Query[] = []
   async function* respond(): AsyncGenerator<ReceivedResponse> {

@@ -1,7 +1,7 @@
 /**
- * Short questions between agents, sent as Serf queries with JSON. Use a query only if the question must
- * work without a cluster key, get around a broken link between two hosts, or reach all hosts at once
- * (docs/decisions/0048). For all other questions, use `requests.ts`.
+ * Small requests between agents, sent as Serf queries with a JSON payload. Use a query only if the
+ * request must work without a cluster key, get around a broken link between two hosts, or reach all
+ * hosts at once (docs/decisions/0048). For all other requests, use `requests.ts`.
  */
 import type * as z from 'zod'
 import { type Log, messageOf } from '../../base/tools/index.ts'
@@ -9,22 +9,24 @@ import type { Serf } from '../../gossip/serf/index.ts'
 import { balancersIn } from '../tags/index.ts'
 import { BALANCER_ROLE } from '../tags/tags.ts'
 
-/** The prefix of Muster's queries, as `_serf_` is that of Serf's own. */
+/** The prefix for the names of Muster's internal queries, analogous to Serf's `_serf_`. */
 const PREFIX = '_muster_'
-/** Serf's default limit for a query or a response, with its header. */
+/** Serf's default size limit for a query or a response, including its header. */
 const MESSAGE_BYTES_MAX = 1024
 /**
- * The most bytes for the list of node names in a query. If the list is longer, the query goes to all
- * members instead.
+ * The maximum size of the list of recipient names in a query. If the list is longer, the query is sent
+ * to all members instead.
  */
 const NAMES_BYTES_MAX = 400
 
-/** One kind of question. Its request and its response must each fit into about 900 bytes. */
+/**
+ * The definition of one type of query. Its request and its response must each fit in about 900 bytes.
+ */
 export interface Call<Request, Response> {
   readonly name: string
   readonly request: z.ZodType<Request>
   readonly response: z.ZodType<Response>
-  /** The maximum wait for the responses. */
+  /** How long to wait for responses. */
   readonly timeoutMs: number
 }
 
@@ -32,20 +34,21 @@ export interface Call<Request, Response> {
 type OnResponse<Response> = (node: string, response: Response) => void
 
 /**
- * The part of `Peers` that uses Serf queries, and so needs no cluster key. Questions and responses can get
- * lost.
+ * The part of `Peers` that uses Serf queries, and therefore needs no cluster key. Both queries and
+ * responses can get lost.
  */
 export interface PeerQueries {
   /**
-   * Asks all alive balancers, also this node. Resolves as soon as all have answered.
-   * @returns the valid responses by the balancer's name
+   * Sends a query to all live load balancers, including this node if it is one. Resolves as soon as all
+   * of them have responded, or when the query times out.
+   * @returns the valid responses, keyed by the load balancer's name
    * @throws MusterError if gossip has stopped
    */
   askBalancers<Request, Response>(
     call: Call<Request, Response>,
     request: NoInfer<Request>,
   ): Promise<Map<string, Response>>
-  /** Like `askBalancers`, but asks these nodes, and never throws. */
+  /** Sends a query to the given nodes. It works like `askBalancers`, except that it never throws. */
   askNodes<Request, Response>(
     call: Call<Request, Response>,
     nodes: readonly string[],
@@ -53,9 +56,9 @@ export interface PeerQueries {
     onResponse?: OnResponse<Response>,
   ): Promise<Map<string, Response>>
   /**
-   * Registers the handler for one kind of query. Invalid requests are ignored. If the handler fails,
-   * the sender gets no response, and asks again.
-   * @param answer the handler. It returns undefined to send no response
+   * Registers the handler for one type of query. Invalid requests are ignored. If the handler fails, no
+   * response is sent, and the sender has to ask again.
+   * @param answer the handler, which returns undefined if no response should be sent
    * @returns a function that removes the handler
    */
   answer<Request, Response>(
@@ -64,7 +67,7 @@ export interface PeerQueries {
   ): () => void
 }
 
-/** Asks and answers through the Serf queries of `serf`. */
+/** Creates the `PeerQueries` implementation that sends and receives queries through `serf`. */
 export function peerQueries({ serf, log }: { readonly serf: Serf; readonly log: Log }): PeerQueries {
   return {
     async askBalancers(call, request) {
@@ -112,14 +115,14 @@ export function peerQueries({ serf, log }: { readonly serf: Serf; readonly log: 
   }
 }
 
-/** True for Muster's own queries. They are hidden from event handlers. */
+/** Returns true for Muster's internal queries, which are hidden from event handlers. */
 export function isOwnQuery(event: { readonly kind: string; readonly name?: string }): boolean {
   return event.kind === 'query' && event.name?.startsWith(PREFIX) === true
 }
 
 /**
  * Sends a query, and passes each valid response to `onResponse`.
- * @param expected returns the members to wait for. The wait ends early when all of them have answered
+ * @param expected returns the members to wait for. The wait ends early once all of them have responded.
  */
 async function ask<Request, Response>(
   serf: Serf,
@@ -129,7 +132,7 @@ async function ask<Request, Response>(
   expected: () => readonly string[],
   onResponse: OnResponse<Response>,
 ): Promise<void> {
-  // The query is also sent directly, because gossip is too slow.
+  // Also send the query directly to the expected members, because gossip alone is too slow.
   const directTo = expected().filter(node => node !== serf.local().name)
   const query = {
     name: PREFIX + name,
@@ -149,8 +152,8 @@ async function ask<Request, Response>(
 }
 
 /**
- * Encodes a value as JSON, without fields that are not in the schema. An invalid value is sent as it is,
- * and the receiver refuses it.
+ * Encodes a value as JSON, without any fields that aren't in the schema. A value that doesn't match the
+ * schema is sent unchanged, and the receiver rejects it.
  */
 function encode<T>(schema: z.ZodType<T>, value: T): Uint8Array {
   return Buffer.from(JSON.stringify(schema.safeParse(value).data ?? value))
@@ -161,7 +164,7 @@ function decode<T>(schema: z.ZodType<T>, payload: Uint8Array): z.ZodSafeParseRes
   try {
     if (payload.length <= MESSAGE_BYTES_MAX) json = JSON.parse(Buffer.from(payload).toString())
   } catch {
-    // The schema decides what an unreadable message means.
+    // Leave `json` undefined, and let the schema decide whether that is acceptable.
   }
   return schema.safeParse(json)
 }

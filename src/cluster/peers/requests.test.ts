@@ -7,7 +7,10 @@ import { ALL_ROUTES } from '../../agent/routes.ts'
 const CLUSTER_KEY = Buffer.alloc(32, 1)
 const BALANCER_KEY = Buffer.alloc(32, 2)
 
-/** Starts the agents `a` and `b`, both with these handlers. @returns the peers of `a` */
+/**
+ * Starts the agents `a` and `b`, both with the given handlers.
+ * @returns the peers of `a`, and the time of the agents' clock, which a test can change
+ */
 async function twoAgents(
   scope: Scope,
   handlers: Record<string, () => unknown>,

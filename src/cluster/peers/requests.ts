@@ -1,4 +1,7 @@
-/** Requests between agents. Each is a route of the API, and is sent over HTTPS with a pre-shared key. */
+/**
+ * Requests between agents. Each request calls an API route over HTTPS, authenticated with a pre-shared
+ * key.
+ */
 import { setMaxListeners } from 'node:events'
 import {
   type ResponseOf,
@@ -32,16 +35,17 @@ import type { ClusterAlert } from '../node/sentences.ts'
 import { Outages, type Purpose } from './outages.ts'
 
 const ASKED_AT_ONCE_MAX = 16
-/** The pause before a member is asked again after an invalid response. */
+/** How long to wait before repeating a request to a member that sent an invalid response. */
 const INVALID_BACKOFF = { minMs: 1_000, maxMs: 300_000 }
 /**
- * The most backoff pauses that are remembered, because a hostile member can invent any number of node
- * names. The oldest pause is forgotten first.
+ * The maximum number of backoff pauses to remember. A limit is needed because a malicious member can
+ * invent any number of node names. The oldest pause is dropped first.
  */
 const PAUSES_MAX = 10_000
 /**
- * A member that is not reached is paused only if more than `free` have a pause, and then `msEach` for
- * each further one. So invented members cause about 50 connections a second.
+ * The backoff for unreachable members. There is no pause until more than `free` pauses are being
+ * tracked, and each additional pause then lengthens the next by `msEach`. This limits the connection
+ * attempts to fake members to about 50 per second.
  */
 const UNREACHED = { free: 50, msEach: 20 }
 
@@ -52,31 +56,40 @@ export interface AskEachOptions<Response> extends AskOptions {
    */
   readonly onResponse?: ((node: string, response: Response) => void) | undefined
   /**
-   * The feature that sends this request in the background, where no person sees an error. If it is set,
-   * `alerts()` reports that the cluster key is missing, or that a node keeps failing.
+   * The feature that sends this request in the background, where no user would see an error. If it is
+   * set, `alerts()` reports a missing cluster key, or a node whose requests keep failing.
    */
   readonly purpose?: Purpose | undefined
 }
 
-/** The responses and failures of several nodes. Each asked node is in one of the two maps. */
+/**
+ * The results of sending a request to several nodes. Each node appears in exactly one of the two maps.
+ */
 export interface Replies<Response> {
   readonly responses: Map<string, Response>
   readonly failures: Map<string, Error>
 }
 
-/** The part of `Peers` that sends HTTPS requests. They need a key, unless this node asks itself. */
+/**
+ * The part of `Peers` that sends HTTPS requests. These requests need a key, unless they are addressed
+ * to this node.
+ */
 export interface PeerRequests {
-  /** False if this agent lacks the key for asking other nodes. Then `ask` throws a KeyNeededError. */
+  /**
+   * Returns false if this agent lacks the key for calling `endpoint` on other nodes. In that case,
+   * `ask` throws a `KeyNeededError`.
+   */
   canAsk(endpoint: PeerEndpoint): boolean
   /**
-   * Sends a request to one node. The route's `rights` decide which key is used. The response must fit the
-   * route's `responseBytesMax` and schema. A request to this node calls the handler directly, and needs
-   * neither the network nor a key.
-   * @throws KeyNeededError, PeerUnreachableError, InvalidResponseError, NotFoundError for an unknown node,
-   * or the remote handler's RefusedError, NotFoundError or ApiResponseError
+   * Sends a request to one node. The route's `rights` determine which key is used, and the response
+   * must satisfy the route's `responseBytesMax` and schema. A request to this node calls the handler
+   * directly, and needs neither the network nor a key.
+   * @throws KeyNeededError, PeerUnreachableError or InvalidResponseError
+   * @throws NotFoundError if the node is unknown
+   * @throws the remote handler's RefusedError, NotFoundError or ApiResponseError
    */
   readonly ask: AskPeer
-  /** Asks several nodes, 16 at a time. Never throws. */
+  /** Sends the same request to several nodes, up to 16 at a time. Never throws. */
   askEach<E extends PeerEndpoint>(
     nodes: readonly string[],
     endpoint: E,
@@ -93,11 +106,18 @@ interface RequestDeps {
   readonly node: string
   readonly routes: RouteTable
   readonly backend: () => ApiBackend | undefined
-  /** @throws NotFoundError, PeerUnreachableError */
+  /**
+   * Returns the address of the peer API on `node`.
+   * @throws NotFoundError if the node isn't a member, or PeerUnreachableError if too many members share
+   *   its IP address
+   */
   readonly addressOf: (node: string, key: 'cluster' | 'balancer') => Address
   /** One client for each key that this agent has. */
   readonly clients: Readonly<Record<'cluster' | 'balancer', PeerClient | undefined>>
-  /** The reason why a client is undefined. */
+  /**
+   * Which key or setting is missing, for the error that is thrown if an entry in `clients` is
+   * undefined.
+   */
   readonly missing: KeyNeededError['missing']
 }
 
@@ -115,7 +135,8 @@ export function peerRequests(deps: RequestDeps): PeerRequests {
     canAsk: endpoint => deps.clients[keyFor(deps.routes[endpoint])] !== undefined,
     ask,
     async askEach(nodes, endpoint, request, { timeoutMs, signal: given, onResponse, purpose } = {}) {
-      // Node warns if a signal has more than ten listeners.
+      // Use a derived signal with no listener limit, because Node warns if a signal has more than ten
+      // listeners.
       const signal = given && AbortSignal.any([given])
       if (signal !== undefined) setMaxListeners(0, signal)
       const askOne = (node: string) => ask(node, endpoint, request, { timeoutMs, signal })
@@ -128,7 +149,9 @@ export function peerRequests(deps: RequestDeps): PeerRequests {
   }
 }
 
-/** Asks the nodes, a limited number at a time, and separates the responses from the failures. */
+/**
+ * Calls `ask` for each node, with limited concurrency, and separates the responses from the failures.
+ */
 export async function collectReplies<Response>(
   nodes: readonly string[],
   ask: (node: string) => Promise<Response>,
@@ -180,10 +203,13 @@ function keyFor({ rights }: ApiRoute): 'cluster' | 'balancer' {
   return rights.includes('cluster') ? 'cluster' : 'balancer'
 }
 
-/** Backs off from members that send invalid responses or none, so that they cannot use up this agent's time. */
+/**
+ * Backs off from members that send invalid responses or don't respond, so that they can't waste this
+ * agent's time.
+ */
 class Pauses {
   readonly #clock: Clock
-  /** `count` is the number of invalid responses in a row. The oldest pause comes first. */
+  /** The pauses, oldest first. `count` is the number of consecutive invalid responses. */
   readonly #pauses = new Map<string, { count: number; untilMs: number; error: Error }>()
 
   constructor(clock: Clock) {
@@ -191,7 +217,8 @@ class Pauses {
   }
 
   /**
-   * Calls `ask`, unless the member `name` is paused. In that case, throws its last error again.
+   * Calls `ask`, unless the requests identified by `name` (an endpoint and a node) are paused. During a
+   * pause, it throws the last error again instead.
    */
   async guard(name: string, ask: () => Promise<unknown>): Promise<unknown> {
     const pause = this.#pauses.get(name)
@@ -214,7 +241,7 @@ class Pauses {
     const nowMs = this.#clock.nowMs()
     for (const [other, { untilMs }] of this.#pauses) {
       if (nowMs - untilMs < INVALID_BACKOFF.maxMs) break
-      this.#pauses.delete(other) // nobody asks that member any more
+      this.#pauses.delete(other) // this pause expired long ago, so the member is no longer being queried
     }
     this.#pauses.delete(name)
     this.#pauses.set(name, { count, untilMs: nowMs + pauseMs, error: withoutStack(error) })
@@ -223,7 +250,10 @@ class Pauses {
   }
 }
 
-/** Copies an error. Its stack would keep the data of all callers in memory, such as the responses of other members. */
+/**
+ * Copies an error without its stack trace. The stack would keep the data of all calling functions in
+ * memory, such as the responses of other members.
+ */
 function withoutStack(error: Error): Error {
   const copy = Object.create(Object.getPrototypeOf(error) as object) as Error
   return Object.assign(copy, error, { message: error.message })

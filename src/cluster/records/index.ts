@@ -1,2 +1,2 @@
-/** records: keeps a copy of each member's record, and adds it to the members that Serf returns. */
+/** Keeps a copy of each member's record, and adds that copy to the member objects that Serf returns. */
 export { type Attachment, MemberRecords } from './member-records.ts'

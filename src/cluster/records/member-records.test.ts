@@ -12,7 +12,10 @@ import { MemberRecords } from './member-records.ts'
 const poolsFrom = (firstPort: number, length = 50) =>
   new Map(Array.from({ length }, (_, i) => [`app${i}_web`, String(firstPort + i)]))
 
-/** The balancer `lb`, which follows the large record of `big`. `other` is a third member. */
+/**
+ * Simulates the load balancer `lb`, which keeps a copy of the large record of the member `big`. `other`
+ * is a third member.
+ */
 function cluster(scope: Scope) {
   const clock = new VirtualClock()
   const big = recordWith({})

@@ -18,20 +18,27 @@ import { type Announcer, RecordCopy } from '../tags/index.ts'
 const FETCH = 'GET /internal/record'
 const FETCH_TIMEOUT_MS = 3_000
 const FETCHES_AT_ONCE_MAX = 16
-/** The pause after a fetch. It grows while the fetches do not help. */
+/**
+ * The delay before a member's record is fetched again. It grows as long as the copy is still incomplete
+ * after each fetch.
+ */
 const BACKOFF = { minMs: 20, maxMs: 10_000 }
 /**
- * The size of all copies together. 200 hosts with 100 services each have 30,000 entries. A member can invent
- * others, and each entry costs time in each pass.
+ * The limits on the total size of all copied records. For comparison, 200 hosts with 100 services each
+ * have 30,000 entries. The limits are needed because a malicious member can announce fake members, and
+ * every entry slows down each pass.
  */
 const TOTAL_MAX = { bytes: 16 * 1024 * 1024, entries: 40_000 }
 /**
- * The pause after reading a record with more entries than this. A member can answer all fetches at once with
- * the largest record, and the agent must answer others in between.
+ * After parsing a record with more than `entries` entries, the agent waits for `pauseMs` before it
+ * parses the next large record. This keeps the agent responsive if a malicious member responds to all
+ * fetches at once with records of the maximum size.
  */
 const LARGE_RECORD = { entries: 256, pauseMs: 100 }
 
-/** A large document that belongs to a record. The record has only its version. */
+/**
+ * A large document that belongs to a record. The record itself contains only the document's version.
+ */
 export interface Attachment {
   readonly version: string
   readonly document: unknown
@@ -47,21 +54,26 @@ interface RecordsDeps {
 }
 
 interface Known {
-  /** The member as gossip knows it, and the same with its record. */
+  /** The member as Serf reports it. `extended` is the same member with its record added. */
   member: SerfMember
   extended: SerfMember & Announcer
   copy: RecordCopy
-  /** The last response. It can be newer than the member's tags, and then counts when those arrive. */
+  /**
+   * The record that the member returned for the last fetch. It can be newer than the member's tags, in
+   * which case it is used once the matching tags arrive.
+   */
   fetched?: RecordCopy | undefined
   attachment?: Attachment | undefined
-  /** The fetches since the copy was last complete. */
+  /** The number of fetches since the copy was last complete. */
   attempts: number
   nextFetchMs: number
 }
 
 /**
- * The records of all members. Most changes come in a member's tags. If this agent has missed one, it asks that
- * member, and then also others, because the link to the member may be cut. The digest in the tags shows a lie.
+ * Keeps a copy of every member's record. Most changes to a record arrive in the member's tags. If this
+ * agent missed a change, it fetches the record from that member. If that doesn't help, it also asks
+ * other members, because the first one may be unreachable. A fetched record is checked against the
+ * digest in the tags, so a forged copy is detected.
  */
 export class MemberRecords {
   readonly #deps: RecordsDeps
@@ -75,7 +87,7 @@ export class MemberRecords {
   #wanted: string | undefined
   #isStopped = false
 
-  /** The end of `scope` stops the fetches. */
+  /** Starts tracking the members' records. Fetching stops when `scope` is closed. */
   constructor(deps: RecordsDeps, scope: Scope) {
     this.#deps = deps
     this.#self = deps.serf.local().name
@@ -89,24 +101,37 @@ export class MemberRecords {
     this.#pass()
   }
 
-  /** Adds an attachment to this host's record. @param read returns undefined while it is not known */
+  /**
+   * Adds an attachment to this host's record.
+   * @param read Returns the attachment, or undefined if it isn't available yet.
+   */
   attach(name: string, read: () => Attachment | undefined): void {
     this.#attached.set(name, read)
   }
 
-  /** Fetches this attachment of each member from now on. Undefined fetches none. */
+  /**
+   * Chooses which attachment to fetch from every member from now on. Pass undefined to stop fetching
+   * attachments.
+   */
   want(name: string | undefined): void {
     if (name === this.#wanted) return
     this.#wanted = name
     this.#pass()
   }
 
-  /** Returns the last version of the wanted attachment that a member has sent. */
+  /**
+   * Returns the attachment that was most recently fetched from a member, or undefined if there is none
+   * yet.
+   */
   attachmentOf(member: string): Attachment | undefined {
     return this.#known.get(member)?.attachment
   }
 
-  /** Answers another agent, or a command. @throws NotFoundError */
+  /**
+   * Responds to a request for a member's record from another agent or the CLI. The attachment is only
+   * included for this host's own record.
+   * @throws NotFoundError if the member is unknown.
+   */
   answer({ member, attachment = '' }: RequestOf<typeof FETCH>): ResponseOf<typeof FETCH> {
     if (member === this.#self)
       return { lines: this.#deps.own().lines, attachment: this.#attached.get(attachment)?.() }
@@ -115,7 +140,10 @@ export class MemberRecords {
     return { lines: known.copy.lines }
   }
 
-  /** Brings a member's copy up to its tags. */
+  /**
+   * Updates the copy of a member's record from the member's current tags, and starts tracking the
+   * member if it is new.
+   */
   #follow(member: SerfMember): Known {
     const known: Known = this.#known.get(member.name) ?? {
       member: { ...member, tags: {} },
@@ -141,7 +169,8 @@ export class MemberRecords {
     const names = new Set(members.map(({ name }) => name))
     const nowMs = clock.nowMs()
     let nextMs = Number.POSITIVE_INFINITY
-    // Members that have not answered come last, so invented ones delay no real one.
+    // Fetch from the members with the fewest attempts first, so that fake members, which never respond,
+    // don't delay real ones.
     for (const known of [...this.#known.values()].sort((a, b) => a.attempts - b.attempts)) {
       const { name } = known.member
       if (!names.has(name)) this.#known.delete(name)
@@ -178,7 +207,10 @@ export class MemberRecords {
     this.#timer.schedule(clock.nowMs() + crowdPauseMs(members))
   }
 
-  /** Asks one agent for a member's record. Never rejects. */
+  /**
+   * Fetches a member's record from the agent named `source`, which may be a different member. Never
+   * rejects.
+   */
   async #ask(known: Known, source: string): Promise<void> {
     const isOwner = source === known.member.name
     const { responses } = await this.#deps.peers.askEach(
@@ -207,7 +239,10 @@ export class MemberRecords {
     this.#reportChange()
   }
 
-  /** A record must leave as much room as it takes, so a few large ones do not keep the small ones out. */
+  /**
+   * Returns true if a fetched record with this many entries fits within `TOTAL_MAX`. The record must
+   * leave as many entries free as it uses, so that a few large records can't crowd out the small ones.
+   */
   #hasRoomFor(own: Known, entries: number): boolean {
     const others = [...this.#known.values()].filter(known => known !== own)
     const bytes = sumOf(others, ({ copy, fetched }) => copy.bytes + (fetched?.bytes ?? 0))

@@ -4,7 +4,10 @@ import { RECORD_LIMITS } from '../tags/index.ts'
 
 const WholeRecord = z.object({
   lines: z.array(z.string()).max(RECORD_LIMITS.entries),
-  /** The attachment that was asked for. Only its owner sends it, and its user checks `document`. */
+  /**
+   * The requested attachment. Only the member that owns the record sends it. The module that uses the
+   * attachment must validate `document`.
+   */
   attachment: z.object({ version: z.string().max(64), document: z.unknown() }).optional(),
 })
 
@@ -16,6 +19,6 @@ export const RECORD_ROUTES = {
     query: z.object({ member: z.string(), attachment: z.string().optional() }),
     response: async () => WholeRecord,
     responseBytesMax: MIB + 2 * RECORD_LIMITS.bytes,
-    showsSecrets: true, // a masked line would have another digest
+    showsSecrets: true, // masking secrets would change the record's digest
   },
 } as const satisfies InternalRoutes

@@ -11,8 +11,8 @@ import type { Serf } from '../../gossip/serf/index.ts'
 import { stateDigestIn } from '../tags/tags.ts'
 
 /**
- * The number of members that announce the same digest in their tags. Other members with that digest
- * announce nothing, so a write changes only a few tags, even in a large cluster.
+ * How many members announce any one digest in their tags. The other members that have the same digest
+ * announce nothing, so that a write changes only a few tags, even in a large cluster.
  */
 const ANNOUNCERS = 3
 /**
@@ -21,7 +21,10 @@ const ANNOUNCERS = 3
  */
 const DELAY_MS_PER_MEMBER = 100
 const SYNCS_AT_ONCE_MAX = 2
-/** The pause after a sync that has failed, or has brought nothing new. */
+/**
+ * The delay before syncing with the same member again. It grows after each sync that fails or brings no
+ * new entries.
+ */
 const BACKOFF = { minMs: 200, maxMs: 30_000 }
 const FORMER_DIGESTS_MAX = 16
 
@@ -31,7 +34,7 @@ export interface AntiEntropyDeps {
   readonly serf: Pick<Serf, 'local' | 'members'>
   /** Returns the digest of this node's map. */
   readonly digest: () => string
-  /** Sets this node's tag. An empty digest removes the tag. */
+  /** Announces the digest in this node's tag. An empty digest removes the tag. */
   readonly announce: (digest: string) => void
   /** Exchanges entries with a member. Never rejects. */
   readonly sync: (node: string) => Promise<unknown>
@@ -49,11 +52,13 @@ interface Announcer {
 export class AntiEntropy {
   readonly #deps: AntiEntropyDeps
   readonly #timer: TickTimer
-  /** The recent digests of this node's map. A member that announces one of them has no newer entries. */
+  /**
+   * The recent digests of this node's map. A member that announces one of them has no newer entries.
+   */
   #digests: readonly string[] = []
   #announced = ''
   #tagDueMs: number | undefined
-  /** The running syncs. Maps the name of the other member to the digest that it has announced. */
+  /** The syncs in progress, as a map from the other member's name to the digest that it announced. */
   readonly #syncing = new Map<string, string>()
   readonly #pauses = new Map<string, { readonly count: number; readonly untilMs: number }>()
   #nextSyncMs = Number.NEGATIVE_INFINITY
@@ -65,20 +70,26 @@ export class AntiEntropy {
   }
 
   /**
-   * Announces the new digest after a local write. It needs no delay, because no other member has that
-   * digest yet.
+   * Announces the new digest after a local write. The usual random delay is skipped, because no other
+   * member can have this digest yet.
    */
   announceNow(): void {
     this.#announce(this.#deps.digest())
     this.pass()
   }
 
-  /** True if a member announces a version of the map that this node has not had. */
+  /**
+   * Returns true if another member announces a digest that matches neither the current version of this
+   * node's map nor a recent one.
+   */
   isBehind(): boolean {
     return this.#announcers().some(({ digest }) => this.#isNews(digest))
   }
 
-  /** Announces this node's digest if needed, and starts the syncs that are due. Call it when the members or the map have changed. */
+  /**
+   * Announces this node's digest if needed, and starts the syncs that are due. Call it when the members
+   * or the map have changed.
+   */
   pass(): void {
     if (this.#isStopped) return
     const own = this.#deps.digest()
@@ -104,7 +115,8 @@ export class AntiEntropy {
     const { serf, random } = this.#deps
     const own = this.#deps.digest()
     const self = serf.local().name
-    // Of too many announcers, those with the lowest names go on.
+    // If too many members announce this digest, those whose names sort first keep announcing it and the
+    // rest stop.
     const others = announcers.filter(
       ({ name, digest }) => digest === own && (this.#announced !== own || name < self),
     )
@@ -144,7 +156,8 @@ export class AntiEntropy {
     await this.#deps.sync(name)
     this.#syncing.delete(name)
     this.#nextSyncMs = clock.nowMs() + crowdPauseMs(this.#deps.serf.members())
-    // The pause after a success keeps a member with endless news from using up this agent's time.
+    // Pause even after a successful sync, so that a member that keeps announcing new entries can't use
+    // up all of this agent's time.
     const count = this.#deps.digest() === before ? (this.#pauses.get(name)?.count ?? 0) + 1 : 0
     this.#pauses.set(name, { count, untilMs: clock.nowMs() + backoffMs(BACKOFF, count) })
     this.pass()

@@ -97,6 +97,6 @@ test('a deleted value stays away until its tombstone is the oldest of too many',
   map.write('other', undefined, 'a', NOW)
   map.merge([old], NOW)
   expect(map.get('web')).toEqual(old)
-  map.write('web', undefined, 'a', 0) // its clock is behind all tombstones
+  map.write('web', undefined, 'a', 0) // The writer's clock is behind the stamps of all tombstones.
   expect(map.get('web')).toMatchObject({ value: undefined, writer: 'a' })
 })

@@ -1,9 +1,9 @@
 /**
- * A last-writer-wins map with limits. Pure: the time is an argument.
+ * A last-writer-wins map with size limits. It is pure, so the current time is passed as an argument.
  *
- * The map keeps the newest entries that fit its limits. That choice depends only on the entries, never on
- * the time or on the order of their arrival. So two maps that exchange their entries end up equal, also
- * when they are full. docs/decisions/0047 has the reasons.
+ * The map keeps the newest entries that fit within its limits. That choice depends only on the entries,
+ * never on the current time or the order in which they arrived. As a result, two maps that exchange
+ * their entries end up equal, even when they are full. See docs/decisions/0047 for the reasons.
  */
 import { createHash } from 'node:crypto'
 import { isPlausibleTime } from '../../base/tools/index.ts'
@@ -12,7 +12,10 @@ import { STATE_LIMITS, type StateEntry } from './entry.ts'
 
 const DIGEST_CHARACTERS = 8
 
-/** A change of one key: it has a newer entry, or its entry was dropped because the map is at a limit. */
+/**
+ * A change to one key. Either the key got a newer entry, or its entry was dropped because the map
+ * reached a limit.
+ */
 export interface EntryChange {
   readonly key: string
   readonly before: StateEntry | undefined
@@ -25,8 +28,8 @@ export class ReplicatedMap {
   #digest: string
 
   /**
-   * @param saved the entries of an earlier run. Their timestamps are not checked against this host's
-   * clock, because that clock may be wrong now
+   * @param saved The entries that a previous agent saved. Their timestamps aren't checked against this
+   *   host's clock, because the clock may be wrong now.
    */
   constructor(saved: readonly StateEntry[] = []) {
     this.#entries = newestThatFit(saved)
@@ -55,10 +58,11 @@ export class ReplicatedMap {
   }
 
   /**
-   * Replaces the entry of a key, whatever its stamp is. There is always room: in a full map, the new entry
-   * becomes the newest, and the oldest is dropped. Otherwise a member could fill the map, and block all writes.
-   * @param value JSON. Undefined writes a tombstone
-   * @throws RefusedError if the entry is too long. Then the map is unchanged
+   * Writes a key, replacing its current entry regardless of that entry's stamp. If the map is full, the
+   * new entry gets the highest stamp and the oldest entry is dropped, so that a member can't block all
+   * writes by filling the map.
+   * @param value The value as JSON, or undefined to write a tombstone.
+   * @throws RefusedError if the entry is too long. The map is left unchanged.
    */
   write(key: string, value: string | undefined, writer: string, wallMs: number): EntryChange[] {
     const all = this.entries()
@@ -74,7 +78,10 @@ export class ReplicatedMap {
     return this.#add([entry])
   }
 
-  /** Returns how much of the room for this writer's values is used, from 0 to 1. */
+  /**
+   * Returns how full the map is for this writer, from 0 to 1. The result is based on the total limit or
+   * the per-writer limit on values, whichever is closer to being reached.
+   */
   fullness(writer: string): number {
     const values = this.entries().filter(entry => !isTombstone(entry))
     const own = values.filter(entry => entry.writer === writer)
@@ -90,7 +97,8 @@ export class ReplicatedMap {
 
   #add(entries: readonly StateEntry[]): EntryChange[] {
     const before = this.#entries
-    const after = newestThatFit([...before.values(), ...entries]) // of two equal entries, the first stays
+    // If two entries are equal, the existing one is kept.
+    const after = newestThatFit([...before.values(), ...entries])
     const changes = [...new Set([...after.keys(), ...before.keys()])]
       .map(key => ({ key, before: before.get(key), after: after.get(key) }))
       .filter(change => change.before !== change.after)
@@ -124,7 +132,10 @@ function newestThatFit(candidates: readonly StateEntry[]): Map<string, StateEntr
   return kept
 }
 
-/** Compares entries, the newest first. It is a total order, and agents of all versions must agree on it. */
+/**
+ * Compares entries so that the newest sorts first. This is a total order, and it must be the same in
+ * every version of the agent.
+ */
 function newestFirst(a: StateEntry, b: StateEntry): number {
   return (
     b.stamp - a.stamp ||

@@ -3,7 +3,10 @@ import { type InternalRoutes } from '../api/server.ts'
 import { STATE_LIMITS, StateEntry } from './entry.ts'
 
 const ENTRIES_MAX = STATE_LIMITS.values + STATE_LIMITS.tombstones
-/** `entries` is absent if the agent has the `digest` of the request. */
+/**
+ * The response to a sync. `entries` is omitted if this agent's digest already equals the `digest` in
+ * the request.
+ */
 const StateEntries = z.object({ entries: z.array(StateEntry).max(ENTRIES_MAX).optional() })
 
 export const STATE_ROUTES = {
@@ -13,7 +16,8 @@ export const STATE_ROUTES = {
     isCommand: false,
     body: z.object({
       digest: z.string().max(64), // the hash of the sender's entries
-      // The length is checked first, because each wrong item takes time.
+      // Check the array's length before its items, because validating a long list of invalid items is
+      // slow.
       entries: z.array(z.unknown()).max(STATE_LIMITS.entriesInRequest).pipe(z.array(StateEntry)),
     }),
     response: async () => StateEntries,

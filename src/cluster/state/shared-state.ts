@@ -35,21 +35,23 @@ interface StateDeps {
   readonly serf: Pick<Serf, 'local' | 'members' | 'onChange'>
   readonly peers: Pick<PeerRequests, 'askEach' | 'canAsk'>
   readonly tags: { setStateDigest(digest: string): void }
-  /** Undefined without a cluster key. */
+  /** Undefined if this node has no cluster key. */
   readonly keyring: ClusterKeys | undefined
   readonly file: Pick<StateFile<SavedState>, 'read' | 'write' | 'whenWritten'>
 }
 
 /**
- * This node's copy of the replicated map, which holds what all hosts must agree on. Each agent has all entries,
- * and keeps them on disk. Modules use it through a `Table`.
+ * This node's copy of the replicated map, which holds the values that all hosts must agree on. Every
+ * agent has all the entries and saves them to disk. Other modules access the map through a `Table`.
  */
 export class SharedState {
   readonly #deps: StateDeps
   readonly #map: ReplicatedMap
   readonly #antiEntropy: AntiEntropy
   readonly #changes: Listeners<readonly EntryChange[]>
-  /** The entries of `#map`. Each change replaces this array, so a `Table` detects changes with `===`. */
+  /**
+   * The entries of `#map`. Each change replaces this array, so a `Table` detects changes with `===`.
+   */
   #entries: readonly StateEntry[]
   #isStopped = false
 
@@ -66,7 +68,10 @@ export class SharedState {
     })
   }
 
-  /** Reads the saved entries, and starts to sync. Never throws. The end of `scope` stops it. */
+  /**
+   * Loads the saved entries and starts syncing with other members until `scope` is closed. Never
+   * throws.
+   */
   static async start(deps: StateDeps, scope: Scope): Promise<SharedState> {
     const state = new SharedState(await readSaved(deps), deps)
     scope.defer(() => state.#stop())
@@ -77,8 +82,8 @@ export class SharedState {
   }
 
   /**
-   * Returns a typed view of the entries with one key prefix.
-   * @param prefix one word that no other table uses
+   * Returns a typed view of the entries whose keys start with `prefix`.
+   * @param prefix A single word that no other table uses.
    */
   table<T>(prefix: string, schema: z.ZodType<T>): Table<T> {
     const store = {
@@ -89,7 +94,10 @@ export class SharedState {
     return new Table(store, prefix, schema)
   }
 
-  /** Returns an alert if the map is nearly full, or has an entry from the future. A member can cause both. */
+  /**
+   * Returns an alert if the map is nearly full, or if an entry's timestamp is more than a day in the
+   * future. Another member can cause either problem.
+   */
   alerts(): ClusterAlert[] {
     const { serf, clock } = this.#deps
     if (this.#map.fullness(serf.local().name) >= NEARLY_FULL) return [{ code: 'state-full' }]
@@ -104,8 +112,9 @@ export class SharedState {
   }
 
   /**
-   * @throws KeyNeededError if the cluster has other members, but this node lacks the key or the port to
-   * send them its writes
+   * Checks that this node's writes can reach the rest of the cluster.
+   * @throws KeyNeededError if the cluster has other members, but this node lacks the key or the port
+   *   that it needs to send them its writes.
    */
   assertCanWrite(): void {
     const { serf, peers, keyring } = this.#deps
@@ -115,9 +124,9 @@ export class SharedState {
   }
 
   /**
-   * Exchanges entries with these nodes at once, and does not wait for gossip. Never throws.
-   * @returns the nodes that have answered. With each of them, both sides have saved the other's entries
-   * to disk
+   * Exchanges entries with the given nodes immediately, instead of waiting for gossip. Never throws.
+   * @returns The nodes that responded. Each of them has saved this node's entries to disk, and this
+   *   node has saved theirs.
    */
   async syncWith(nodes: readonly string[]): Promise<string[]> {
     const { serf, log } = this.#deps
@@ -129,7 +138,10 @@ export class SharedState {
     return nodes.filter(node => responses.has(node))
   }
 
-  /** Answers another node's sync. */
+  /**
+   * Handles a sync request from another node. Merges that node's entries, and responds with all of this
+   * node's entries unless the digests match.
+   */
   async answer({ body }: RequestOf<typeof SYNC>): Promise<ResponseOf<typeof SYNC>> {
     await this.#merge(body.entries)
     return body.digest === this.#map.digest ? {} : { entries: this.#entries }
@@ -151,7 +163,8 @@ export class SharedState {
 
   async #write(key: string, value: string | undefined): Promise<void> {
     const { serf, clock, peers } = this.#deps
-    if (value !== undefined) this.assertCanWrite() // without a key, a deletion can still end what this host has set alone
+    // Deleting needs no key, so that this host can remove values that it set while it was alone.
+    if (value !== undefined) this.assertCanWrite()
     const saved = this.#commit(this.#map.write(key, value, serf.local().name, clock.wallMs()))
     if (peers.canAsk(SYNC)) this.#antiEntropy.announceNow()
     await saved
@@ -172,7 +185,10 @@ export class SharedState {
     return saved
   }
 
-  /** Writes the entries to disk. Never rejects: a full disk must not keep an operator from draining a server. */
+  /**
+   * Writes the entries to disk. Never rejects, because a full disk must not prevent an operator from
+   * draining a server.
+   */
   async #save(): Promise<void> {
     const { file, log } = this.#deps
     try {

@@ -3,21 +3,21 @@ import { RefusedError } from '../api/index.ts'
 import type { StateEntry } from './entry.ts'
 import type { EntryChange } from './replicated-map.ts'
 
-/** A valid value of a table. */
+/** A table entry whose value matches the table's schema. */
 export interface Row<T> {
   readonly name: string
   readonly value: T
-  /** The node that has written the value. It is not verified: a member can give any name here. */
+  /** The node that wrote the value. This isn't verified, so a member can claim any name. */
   readonly writer: string
 }
 
-/** A row of a table has been set or deleted. */
+/** Describes a row that was set or deleted. */
 export interface RowChange<T> {
   readonly name: string
   readonly before: T | undefined
   readonly after: T | undefined
   /**
-   * The node that has made the change. Undefined if the row was dropped because the map is at a limit.
+   * The node that made the change. Undefined if the row was dropped because the map reached a limit.
    */
   readonly writer: string | undefined
 }
@@ -29,14 +29,17 @@ export interface EntryStore {
   onChange(listener: (changes: readonly EntryChange[]) => void): () => void
 }
 
-/** The entries of the shared state whose keys have one prefix. A value that does not fit the schema is invisible. */
+/**
+ * A typed view of the shared state's entries whose keys have the same prefix. Values that don't match
+ * the schema are ignored.
+ */
 export class Table<T> {
   readonly #store: EntryStore
   readonly #prefix: string
   readonly #schema: z.ZodType<T>
   /**
-   * A cache of the valid rows in `#parsedEntries`. It is needed because a balancer looks up drains for
-   * each server in each pass.
+   * Caches the valid rows of `#parsedEntries`, because a load balancer looks up the drains for every
+   * server in every pass.
    */
   #rows: ReadonlyMap<string, Row<T>> = new Map()
   #parsedEntries: readonly StateEntry[] | undefined
@@ -57,10 +60,10 @@ export class Table<T> {
   }
 
   /**
-   * Sets a value on this node at once. Resolves when the value is on this node's disk. Other nodes get
-   * it soon after. After an error, nothing is changed.
-   * @throws RefusedError if the value is invalid or exceeds a limit
-   * @throws KeyNeededError if this node cannot send the value to other members
+   * Sets a value on this node immediately, and resolves once it is saved to this node's disk. The other
+   * nodes receive the value shortly afterwards. If this method throws, nothing was changed.
+   * @throws RefusedError if the value is invalid or exceeds a limit.
+   * @throws KeyNeededError if this node can't send the value to other members.
    */
   async set(name: string, value: T): Promise<void> {
     const [issue] = this.#schema.safeParse(value).error?.issues ?? []
@@ -78,7 +81,8 @@ export class Table<T> {
   }
 
   /**
-   * Calls the listener when any node changes this table. @returns a function that removes the listener
+   * Calls the listener whenever any node changes this table.
+   * @returns A function that removes the listener.
    */
   onChange(listener: (changes: readonly RowChange<T>[]) => void): () => void {
     return this.#store.onChange(changes => {
@@ -112,7 +116,7 @@ export class Table<T> {
     try {
       return this.#schema.safeParse(JSON.parse(entry.value)).data
     } catch {
-      return undefined // another node has sent something that is not JSON
+      return undefined // another node sent invalid JSON
     }
   }
 }

@@ -2,7 +2,7 @@ import type { Serf } from '../../gossip/serf/index.ts'
 import { localReplicasIn } from './scale.ts'
 import { isBalancer, TRAEFIK_TAG } from './tags.ts'
 
-/** Returns the names of all alive balancers. This node can be one of them. */
+/** Returns the names of all load balancers that are alive, which may include this node. */
 export function balancersIn(serf: Pick<Serf, 'members'>): string[] {
   return serf
     .members()
@@ -10,13 +10,16 @@ export function balancersIn(serf: Pick<Serf, 'members'>): string[] {
     .map(member => member.name)
 }
 
-/** Returns the names of all alive balancers except this node. */
+/** Returns the names of all load balancers that are alive, except this node. */
 export function otherBalancers(serf: Pick<Serf, 'members' | 'local'>): string[] {
   const self = serf.local().name
   return balancersIn(serf).filter(name => name !== self)
 }
 
-/** Returns the names of the alive members that have `api.traefik`. This node can be one of them. */
+/**
+ * Returns the names of the alive members that have the `api.traefik` setting, which may include this
+ * node.
+ */
 export function traefikAgentsIn(serf: Pick<Serf, 'members'>): string[] {
   return serf
     .members()
@@ -25,8 +28,8 @@ export function traefikAgentsIn(serf: Pick<Serf, 'members'>): string[] {
 }
 
 /**
- * Returns the names of the alive members that have `scale` for `service`. Without `service`, any service
- * with `scale` is enough. The result can include this node.
+ * Returns the names of the alive members on which `service` has a `scale` setting, which may include
+ * this node. If `service` is omitted, returns the members that have any service with `scale`.
  */
 export function hostsOf(serf: Pick<Serf, 'members'>, service?: string): string[] {
   const hasIt = (locals: ReadonlyMap<string, unknown>) =>

@@ -1,15 +1,18 @@
 /**
- * Reads and writes the tags that say where a member's servers listen. There are two forms:
+ * Encodes and decodes the tags that say where a member's servers listen. There are two formats:
  *
- * - plain, as Serf users write it: `role=backend`, with optional `port`, `pool` and `weight`;
- * - Muster's: one tag for each pool, `pool.<name>=<port>[*<weight>][!|?]`. `+` separates several
- *   endpoints, and `!` means draining. `?` marks a container that was found by its labels. The
- *   balancer may refuse it. The value is empty if all endpoints are down. Commas are not used,
- *   because handler scripts read tags as `k=v,k=v`. A range such as `3000-3199*5!` stands for
- *   200 endpoints with the same weight and state.
+ * - The plain format that Serf users write: `role=backend`, with the optional tags `port`, `pool` and
+ *   `weight`.
+ * - Muster's format, with one tag for each pool: `pool.<name>=<port>[*<weight>][!|?]`.
  *
- * If a member has both forms, only Muster's form is read. The plain tags are left to other software.
- * A member's record has the same values as its `pool.*` tags, also for the pools that do not fit there.
+ * In Muster's format, `+` separates endpoints. A comma isn't used because handler scripts read tags as
+ * `k=v,k=v`. `!` marks a draining endpoint, and `?` marks a container that was discovered by its
+ * labels, which the load balancer may refuse. The value is empty if all endpoints are down. A range
+ * such as `3000-3199*5!` stands for 200 endpoints with the same weight and state.
+ *
+ * If a member uses both formats, only Muster's is read, and the plain tags are left to other software.
+ * A member's record contains the same values as its `pool.*` tags, and also the pools that don't fit in
+ * the tags.
  */
 import { isMetadataAddress, memoize, quote } from '../../base/tools/index.ts'
 import { type Announcer, recordOf } from './record.ts'
@@ -17,15 +20,15 @@ import { hasLease, poolsIn } from './scale.ts'
 import { applicationOf, isPoolName, type Tags } from './tags.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 
-/** One server of a member. Ports are 1 to 65535, weights 0 to 256. */
+/** One of a member's servers. The port is between 1 and 65535, and the weight is between 0 and 256. */
 export interface Endpoint {
   readonly pool: string
   readonly port: number
   /** The server's weight. Undefined means a weight of 1. */
   readonly weight: number | undefined
   /**
-   * `plain`: the member only has Serf's tag `role=backend`, so it is not known whether the server is
-   * ready.
+   * The state is `plain` if the member only has Serf's `role=backend` tag, which doesn't say whether
+   * the server is ready.
    */
   readonly state: 'ready' | 'draining' | 'plain'
   readonly isLabeled?: boolean | undefined
@@ -42,14 +45,17 @@ interface RangeReading {
   readonly refused: readonly string[]
 }
 
-/** The port of a member that has `role=backend`, but no tag `port`. */
+/** The default port for a member that has `role=backend` but no `port` tag. */
 const PLAIN_PORT = 3000
 /**
- * The most endpoints of a member, in all pools together. Without this limit, one port range could
- * announce 65535 endpoints in each pool.
+ * The maximum number of endpoints that a member can have across all pools. Without this limit, a single
+ * port range could announce 65535 endpoints in each pool.
  */
 export const ENDPOINTS_PER_MEMBER_MAX = 512
-/** The most endpoints that a tag lists one by one. With more, it uses ranges. */
+/**
+ * A tag lists up to this many endpoints individually. If there are more, consecutive ports are written
+ * as ranges.
+ */
 const ENDPOINTS_WITHOUT_RANGES_MAX = 32
 
 const ENDPOINTS = /^(\d{1,5})(?:-(\d{1,5}))?(?:\*(\d{1,3}))?([!?])?$/
@@ -59,18 +65,27 @@ export function mayHaveServers(member: Announcer): boolean {
   return member.tags['role'] === 'backend' || recordOf(member).pools.size > 0
 }
 
-/** True if the member has `role=backend`, but names no port. Its server then uses the pool's setting `port`. */
+/**
+ * Returns true if the member has `role=backend` but no `port` tag. Its server then uses the pool's
+ * `port` setting.
+ */
 export function usesPortOfPool(member: Announcer): boolean {
   return isPlainBackend(member) && member.tags['port'] === undefined
 }
 
-/** True if the member announces one server in Serf's plain way: it has `role=backend`, and names no pool. */
+/**
+ * Returns true if the member announces a single server in Serf's plain format, which means that it has
+ * `role=backend` and no pools in its record.
+ */
 function isPlainBackend(member: Announcer): boolean {
   const { pools, isStale } = recordOf(member)
   return member.tags['role'] === 'backend' && pools.size === 0 && !isStale
 }
 
-/** Reads a member's endpoints. Skips invalid parts. `plainPool` is the default of the tag `pool`. */
+/**
+ * Parses a member's endpoints. Invalid parts are skipped, and described in `refused`.
+ * @param plainPool The pool for a member that has `role=backend` but no `pool` tag.
+ */
 export function readEndpoints(member: Announcer, plainPool: string) {
   const { ranges, refused } = readPortRanges(member, plainPool)
   const endpoints = ranges.flatMap(({ port, lastPort, ...common }): Endpoint[] =>
@@ -79,12 +94,18 @@ export function readEndpoints(member: Announcer, plainPool: string) {
   return { endpoints, refused }
 }
 
-/** Like `readEndpoints`, but a range of ports stays one item. So the work follows the length of the record. */
+/**
+ * Like `readEndpoints`, but doesn't expand port ranges, so the cost is proportional to the record's
+ * length rather than to the number of endpoints.
+ */
 export function readPortRanges(member: Announcer, plainPool: string): RangeReading {
   return isPlainBackend(member) ? readPlain(member.tags, plainPool) : readPools(recordOf(member).pools)
 }
 
-/** Each pass of a balancer reads all members, and most of them have not changed. */
+/**
+ * Parses the pools in a record. The result is memoized because a load balancer reads every member in
+ * each pass, and most members haven't changed.
+ */
 const readPools = memoize((pools: ReadonlyMap<string, string>): RangeReading => {
   const ranges: PortRange[] = []
   const refused: string[] = []
@@ -103,17 +124,19 @@ const readPools = memoize((pools: ReadonlyMap<string, string>): RangeReading => 
   return { ranges, refused }
 })
 
-/** Returns the servers that members announce. */
+/** Returns the servers that the members announce, each with its name and IP address. */
 export function namedServers(members: readonly SerfMember[]) {
   return members.flatMap(member => {
-    // 'web' is the usual `plain_pool`. Only balancers have this setting.
+    // Assume the default value of `plain_pool`, because only load balancers have that setting.
     const { endpoints } = readEndpoints(member, 'web')
     const nameOf = (endpoint: Endpoint) => serverName(member, endpoint, endpoints)
     return endpoints.map(endpoint => ({ ...endpoint, name: nameOf(endpoint), ip: member.ip }))
   })
 }
 
-/** Returns the pools in which an alive member tries a new release, or still goes back from one. */
+/**
+ * Returns the pools in which an alive member is testing a new release, or is still rolling one back.
+ */
 export function deployingPoolsIn(members: readonly SerfMember[]): Set<string> {
   const alive = members.filter(({ status }) => status === 'alive')
   return new Set(
@@ -121,7 +144,10 @@ export function deployingPoolsIn(members: readonly SerfMember[]): Set<string> {
   )
 }
 
-/** Returns the member's name, with the port if the member has several servers in the pool. */
+/**
+ * Returns the name of a server: the member's name, followed by `:<port>` if the member has several
+ * servers in the pool.
+ */
 export function serverName(
   member: SerfMember,
   { pool, port }: Endpoint,
@@ -132,7 +158,10 @@ export function serverName(
   return hasSeveral ? `${member.name}:${port}` : member.name
 }
 
-/** Makes the value of a pool's tag. Sorts endpoints by port, so their order does not matter. */
+/**
+ * Formats the value of a `pool.<name>` tag. Endpoints are sorted by port, so that the result doesn't
+ * depend on their order.
+ */
 export function formatPoolTag(endpoints: readonly Omit<Endpoint, 'pool'>[]): string {
   const hasRanges = endpoints.length > ENDPOINTS_WITHOUT_RANGES_MAX
   const sorted = endpoints.toSorted((a, b) => a.port - b.port)
@@ -150,7 +179,10 @@ export function formatPoolTag(endpoints: readonly Omit<Endpoint, 'pool'>[]): str
   return texts.join('+')
 }
 
-/** True if a balancer at `ownIp` may send requests to a member's address. */
+/**
+ * Returns true if a load balancer at `ownIp` may send requests to a member at `ip`. Cloud metadata
+ * addresses are never allowed, and host-local addresses only if `ownIp` is host-local too.
+ */
 export function isServerAddress(ip: string, ownIp: string): boolean {
   return !isMetadataAddress(ip) && (!isHostLocal(ip) || isHostLocal(ownIp))
 }
@@ -160,7 +192,7 @@ export function isHostLocal(ip: string): boolean {
   return /^(127\.|169\.254\.|0\.|::1$|::$|fe[89ab][0-9a-f]:)/i.test(ip)
 }
 
-/** Parses the value of a pool's tag. If a port is listed twice, the first one counts. */
+/** Parses the value of a pool's tag. If a port is listed twice, the first occurrence is used. */
 function readPool(pool: string, value: string): RangeReading {
   if (!isPoolName(pool))
     return refuse(
@@ -194,7 +226,7 @@ function subtract(range: PortRange, overlapping: readonly PortRange[]): PortRang
   return port > range.lastPort ? parts : [...parts, { ...range, port }]
 }
 
-/** Parses one endpoint, or a range of ports. */
+/** Parses one endpoint or a range of ports. Returns undefined if it is invalid. */
 function readRange(pool: string, text: string): PortRange | undefined {
   const match = ENDPOINTS.exec(text)
   if (match === null) return undefined

@@ -1,4 +1,4 @@
-/** tags: reads and writes the tags and the records of members. No other module knows their format. */
+/** Encodes and decodes the tags and records of members. No other module knows their format. */
 export { balancersIn, hostsOf, otherBalancers, traefikAgentsIn } from './balancers.ts'
 export {
   deployingPoolsIn,

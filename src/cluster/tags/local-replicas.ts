@@ -1,11 +1,11 @@
 /**
- * The types of the data that hosts and balancers announce about replicas. `record.ts` checks the data.
- * This file imports nothing.
+ * Types for the data that hosts and load balancers announce about replicas. `record.ts` validates the
+ * data. This file has no imports.
  */
 
 /**
- * The reasons why a host starts no more replicas of a service. `hosts-missing`: most other hosts are
- * missing, and this host already carries twice its usual load.
+ * The reasons why a host can't start more replicas of a service. `hosts-missing` means that most of the
+ * other hosts are missing, and this host already carries twice its usual load.
  */
 export const UNSCHEDULABLE_REASONS = [
   'full',
@@ -39,23 +39,24 @@ export interface LocalReplicas {
    */
   readonly marked: number
   /**
-   * 1 if the host can start more replicas now, else 0. It is not an exact count, because a count would
-   * change whenever the free memory does.
+   * 1 if the host can start more replicas right now, and 0 otherwise. This isn't an exact count,
+   * because a count would change whenever the amount of free memory does.
    */
   readonly capacity: number
   /** The reason why `capacity` is 0. */
   readonly unschedulable: UnschedulableReason | undefined
-  /** The host is drained, or is leaving. Its replicas serve until they are replaced. */
+  /** True if the host is drained or leaving. Its replicas keep serving until they are replaced. */
   readonly isDrained: boolean
-  /** The host has missed a deploy. */
+  /** True if the host missed a deploy. */
   readonly isOutdated: boolean
   /**
-   * The number of the last deploy that this host has received. It is 0 for a service without an
-   * application, and while an agent that has just started has not announced the number yet.
+   * The number of the last deploy that this host received. It is 0 if the service doesn't belong to an
+   * application, or if the agent just started and hasn't announced the number yet.
    */
   readonly took: number
   /**
-   * The number of replicas that are being drained or stopped. The scheduler sets it, for `muster drain`.
+   * The number of replicas that are being drained or stopped. The scheduler sets this field for
+   * `muster drain` to read.
    */
   readonly stopping: number
   /**
@@ -64,26 +65,31 @@ export interface LocalReplicas {
    */
   readonly megabytes: number
   /**
-   * The most requests that one replica handles at once. 0: no limit. The scheduler sets it, and
-   * balancers read it.
+   * The maximum number of concurrent requests per replica, or 0 for no limit. The scheduler sets this
+   * field, and the load balancers read it.
    */
   readonly concurrency: number
-  /** The host has just booted or woken up, and decides nothing yet. Its `desired` may be old. */
+  /**
+   * True if the host just booted or woke up, and isn't making placement decisions yet. Its `desired`
+   * value may be out of date.
+   */
   readonly isSettling: boolean
   /**
-   * True if the host has often failed and come back lately, or if replicas have failed to start on it.
+   * True if the host recently failed and recovered several times, or if replicas failed to start on it.
    * Such a host is the last choice for new replicas.
    */
   readonly isUnstable: boolean
   /**
-   * True if this host forbids moving replicas between hosts. It does so in two cases:
-   * - The new version of a deploy has not passed its check yet.
-   * - The host that would get the replica keeps failing and coming back.
+   * True if this host forbids moving replicas between hosts, which it does in two cases:
+   * - A deploy is in progress, and the new release hasn't passed its check yet.
+   * - The host that would receive the replica keeps failing and recovering.
    */
   readonly vetoesMove: boolean
 }
 
-/** Returns the local replicas of a host that runs nothing and has no capacity, with the given fields changed. */
+/**
+ * Returns the `LocalReplicas` of a host that runs nothing and has no capacity, overridden by `fields`.
+ */
 export function emptyLocalReplicas(fields: Partial<LocalReplicas> = {}): LocalReplicas {
   return {
     min: 0,
@@ -112,18 +118,21 @@ export function emptyLocalReplicas(fields: Partial<LocalReplicas> = {}): LocalRe
 /** Another member of the cluster. */
 export interface Peer {
   readonly name: string
-  /** The member's status in gossip. A suspected member is still alive. */
+  /** The member's gossip status. A suspected member counts as alive. */
   readonly status: 'alive' | 'failed' | 'left'
-  /** The member's local replicas, by the name of the service. */
+  /** The member's local replicas, keyed by service name. */
   readonly locals: ReadonlyMap<string, LocalReplicas>
-  /** Undefined if the member is no balancer. */
+  /** Undefined if the member isn't a load balancer. */
   readonly balancer: BalancerAnnouncement | undefined
 }
 
-/** The data about replicas that a balancer announces in its record. */
+/** The data about replicas that a load balancer announces in its record. */
 export interface BalancerAnnouncement {
-  /** The number of replicas that the traffic needs, by pool. */
+  /** The number of replicas that each pool needs for its current traffic, keyed by pool name. */
   readonly wanted: ReadonlyMap<string, number>
-  /** True if all servers of a host are down on this balancer. Pass `host:port` to ask about one server. */
+  /**
+   * Returns true if this load balancer considers all of a host's servers to be down. Pass `host:port`
+   * to ask about a single server.
+   */
   isDown(host: string): boolean
 }

@@ -1,7 +1,9 @@
 /**
- * A host's record says what it runs and, on a balancer, what it wants (docs/decisions/0061). It can be far larger
- * than Serf's 512 bytes of tags. So the tag `muster.record` has its digest, and as many of its newest entries as fit.
- * A reader whose copy then has another digest asks for the whole record (`cluster/records`). Pure.
+ * A host's record describes what the host runs and, on a load balancer, how many replicas the traffic
+ * needs (docs/decisions/0061). A record can be far larger than Serf's 512-byte limit for tags, so the
+ * `muster.record` tag carries only its digest and as many of its newest entries as fit. If a member
+ * applies those entries and its copy has a different digest, it fetches the whole record (see
+ * `cluster/records`). This file is pure.
  */
 import { hash } from 'node:crypto'
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
@@ -12,17 +14,23 @@ import { isPoolName, poolTagsIn, RECORD_TAG, type Tags } from './tags.ts'
 
 /** A service with `scale` takes about 250 bytes, so a record has room for 1,000 of them. */
 export const RECORD_LIMITS = { entries: 4_096, bytes: 256 * 1024 } as const
-/** The most entries that a tag carries, and their length before compression. More than 16 changes seldom fit. */
+/**
+ * The limits on what the tag carries: the number of entries, the number of recent changes, and their
+ * size before compression. More than 16 changes rarely fit in the tag.
+ */
 const TAG_LIMITS = { entries: 32, changes: 16, bytes: 4_096 }
 
-/** JavaScript can format each Unix time up to this one. */
+/**
+ * An upper limit for Unix times in milliseconds, low enough that JavaScript can format any time up to
+ * it.
+ */
 const TIME_MS_MAX = 1e14
 
 const count = (max: number) => z.int().min(0).max(max).default(0)
 const flag = z.boolean().default(false)
 const deployNumber = count(Number.MAX_SAFE_INTEGER)
 
-/** Reads `LocalReplicas`. A field that is missing has its value in `emptyLocalReplicas`. */
+/** Parses `LocalReplicas`. Missing fields get their defaults from `emptyLocalReplicas`. */
 export const LocalReplicasSchema: z.ZodType<LocalReplicas> = z
   .object({
     min: count(REPLICAS_MAX),
@@ -48,31 +56,52 @@ export const LocalReplicasSchema: z.ZodType<LocalReplicas> = z
   .refine(({ min, max }) => min <= max)
   .transform(fields => emptyLocalReplicas(fields))
 
-/** The sections of a record, and the value of one entry in each. Readers skip what they do not know. */
+/**
+ * The sections of a record, each with the schema of its entries' values. Agents ignore sections and
+ * fields that they don't know.
+ */
 const SECTIONS = {
-  /** By pool: the host's endpoints, in the form of a `pool.*` tag (`endpoints.ts`). */
+  /** The host's endpoints in each pool, in the format of a `pool.*` tag (see `endpoints.ts`). */
   pools: z.string().max(4_096),
-  /** By pool: a server with data is out of traffic for a planned switch, or starts for the first time. */
+  /**
+   * The pools whose requests should wait because a server with data is about to become ready. The
+   * server is either being replaced by a new instance, or starting for the first time.
+   */
   coming: z.literal(true),
-  /** By service with `scale`. */
+  /** The host's local replicas of each service that has a `scale` setting. */
   replicas: LocalReplicasSchema,
-  /** By application: the number of the last complete deploy, and of one whose servers run under a lease. */
+  /**
+   * The deploy numbers of each application. `complete` is the last completed deploy, and `tried` is the
+   * deploy whose servers currently run under a lease, if any.
+   */
   deploys: z.object({ complete: deployNumber, tried: deployNumber.unwrap().optional() }),
-  /** By scheduled service: its next due time, and the start of the run that runs on the host now. 0 is none. */
+  /**
+   * The state of each scheduled service. `nextMs` is when it is next due, and `startMs` is when its
+   * current run on this host started. A time of 0 means that there is none.
+   */
   schedules: z.object({ canRun: flag, nextMs: count(TIME_MS_MAX), startMs: count(TIME_MS_MAX) }),
-  /** By pool: the replicas that a balancer's traffic needs. */
+  /** The number of replicas that each pool needs for this load balancer's traffic. */
   wanted: count(REPLICAS_MAX),
-  /** By `host` or `host:port`: the servers that are down on a balancer. */
+  /** The servers that this load balancer considers to be down, keyed by `host` or `host:port`. */
   down: z.literal(true),
-  /** By pool: a balancer's turn to call the orchestrator. The lowest rank calls, and failed calls raise it. */
+  /**
+   * Decides which load balancer calls each pool's orchestrator. The load balancer with the lowest
+   * `rank` makes the call, and failed calls raise its rank.
+   */
   calls: z.object({ rank: count(1e9), isCalling: flag }),
-  /** By `HostCondition`. */
+  /** The conditions that currently apply to the host, keyed by `HostCondition`. */
   conditions: z.literal(true),
-  /** By name: the version of a document that only some members want. They get it with the whole record. */
+  /**
+   * The version of each attachment, keyed by name. An attachment is a document that only some members
+   * need, and they fetch it together with the whole record.
+   */
   attachments: z.string().max(64),
 }
 
-/** A state of a whole host that explains other alerts. A host that has left keeps `stopping`. */
+/**
+ * A condition of an entire host that explains other alerts. A host that has left the cluster keeps the
+ * `stopping` condition.
+ */
 export type HostCondition = 'stopping' | 'starting' | 'overloaded'
 
 export type Section = keyof typeof SECTIONS
@@ -83,23 +112,35 @@ export type HostRecord = { readonly [S in Section]: ReadonlyMap<string, EntryOf<
   readonly isStale: boolean
 }
 
-/** A member, or any part of one that says what it runs. `cluster/records` adds `record` to Serf's members. */
+/**
+ * The fields of a member that describe what it runs. `cluster/records` adds `record` to the members
+ * that Serf returns.
+ */
 export interface Announcer {
   readonly tags: Tags
   readonly record?: HostRecord | undefined
 }
 
-/** Returns a member's record. Without the field `record`, it has what the tags tell. */
+/**
+ * Returns a member's record. If the member has no `record` field, the record is built from its tags
+ * alone.
+ */
 export function recordOf({ tags, record }: Announcer): HostRecord {
   return record ?? recordInTags(tags)
 }
 
 const recordInTags = memoize((tags: Tags) => RecordCopy.EMPTY.after(tags).record)
 
-/** An entry as it travels: the JSON of `[section, name, value]`. Without a value, it deletes the entry. */
+/**
+ * A record entry as it is sent between agents: `[section, name, value]` encoded as JSON. A line without
+ * a value deletes the entry.
+ */
 type Line = string
 
-/** One version of a record: its lines, of which the digest is made, and what they mean. Immutable. */
+/**
+ * One immutable version of a record. It holds both the raw lines, from which the digest is computed,
+ * and the parsed entries.
+ */
 export class RecordCopy {
   static readonly EMPTY = new RecordCopy(new Map(), {
     ...(Object.fromEntries(
@@ -139,7 +180,10 @@ export class RecordCopy {
     return this.#lines.get(`${section}/${name}`)
   }
 
-  /** Returns a copy with these lines. It is unchanged if they would exceed `RECORD_LIMITS`. */
+  /**
+   * Returns a new copy with these lines applied. Returns this copy unchanged if the result would exceed
+   * `RECORD_LIMITS`.
+   */
   with(changes: readonly Line[]): RecordCopy {
     const lines = new Map(this.#lines)
     const sections = new Map<Section, Map<string, unknown>>()
@@ -152,7 +196,7 @@ export class RecordCopy {
       if (!isSection(section)) continue
       const entries = sections.get(section) ?? new Map<string, unknown>(this.record[section])
       sections.set(section, entries)
-      // `endpoints.ts` names an invalid pool to the operator.
+      // Invalid names in `pools` are kept, so that `endpoints.ts` can report them to the operator.
       const hasValidName = section === 'pools' || section === 'down' || isPoolName(name)
       const entry = value !== undefined && hasValidName && SECTIONS[section].safeParse(value)
       if (entry && entry.success) entries.set(name, entry.data)
@@ -163,9 +207,11 @@ export class RecordCopy {
   }
 
   /**
-   * Returns the member's record after it has announced these tags. If entries are missing, the result is stale. It
-   * then has the tag's entries, and the others of this copy.
-   * @param fetched a whole record that some member has sent. It counts only if it leads to the tag's digest
+   * Returns the member's record, updated with the tags that the member announced. If the result doesn't
+   * match the digest in the tags, it is marked as stale, and contains this copy's entries updated with
+   * those in the tag.
+   * @param fetched A whole record that any member sent. It is only used if it matches the digest once
+   *   the tag's entries are applied.
    */
   after(tags: Tags, fetched?: RecordCopy): RecordCopy {
     const tag = tags[RECORD_TAG]
@@ -187,20 +233,23 @@ export class RecordCopy {
   }
 }
 
-/** This host's record. It remembers which entries have changed last, for the tag. */
+/**
+ * This host's record. It tracks which entries changed most recently, because those are the entries that
+ * the tag carries.
+ */
 export class OwnRecord {
   #copy = RecordCopy.EMPTY
-  /** Maps `section/name` to its last change. The newest is last. */
+  /** The most recent changes, keyed by `section/name` and ordered from oldest to newest. */
   readonly #changes = new Map<string, Line>()
 
-  /** A change replaces this object. */
+  /** The current version of the record. Every change replaces it with a new object. */
   get copy(): RecordCopy {
     return this.#copy
   }
 
   /**
    * Replaces all entries of a section.
-   * @returns false if the record would exceed `RECORD_LIMITS`. Then it is unchanged
+   * @returns False if the record would exceed `RECORD_LIMITS`, in which case it is left unchanged.
    */
   set<S extends Section>(section: S, entries: ReadonlyMap<string, EntryOf<S>>): boolean {
     const changes = [...new Set([...this.#copy.record[section].keys(), ...entries.keys()])]
@@ -218,7 +267,10 @@ export class OwnRecord {
     return true
   }
 
-  /** Returns the value of `RECORD_TAG`. It is longer than `bytesMax` only if the digest alone is. */
+  /**
+   * Builds the value of `RECORD_TAG` from the digest and as many of the newest entries as fit in
+   * `bytesMax`. The digest is always included, even if it doesn't fit.
+   */
   tag(bytesMax: number): string {
     const { digest, lines } = this.#copy
     const tagWith = (carried: readonly Line[]) => {
@@ -237,7 +289,7 @@ export class OwnRecord {
 function lineFor(section: Section, name: string, value: unknown): Line {
   if (value === undefined) return JSON.stringify([section, name])
   if (typeof value !== 'object') return JSON.stringify([section, name, value])
-  // The schemas restore the fields that are 0 or false.
+  // Omit fields that are 0 or false, because the schemas restore them as defaults.
   const fields = Object.entries(value ?? {}).filter(([, field]) => field)
   return JSON.stringify([section, name, Object.fromEntries(fields)])
 }
@@ -256,7 +308,7 @@ function decompress(text: string): Line[] {
     const bytes = inflateRawSync(Buffer.from(text, 'base64url'), { maxOutputLength: TAG_LIMITS.bytes })
     return bytes.toString().split('\n', TAG_LIMITS.entries)
   } catch {
-    return [] // the digest then asks for the whole record
+    return [] // the digest won't match, so the whole record will be fetched
   }
 }
 

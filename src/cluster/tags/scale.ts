@@ -1,25 +1,30 @@
 /**
- * Reads what members' records say about replicas and deploys. Hosts announce the replicas that they run, and
- * balancers announce how many the traffic needs.
+ * Reads what members' records say about replicas and deploys. Hosts announce the replicas that they
+ * run, and load balancers announce how many replicas the traffic needs.
  */
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import type { BalancerAnnouncement, LocalReplicas, Peer } from './local-replicas.ts'
 import { type Announcer, recordOf } from './record.ts'
 import { isBalancer } from './tags.ts'
 
-/** Returns the pools in which a member has a service, also if no server is ready. The names are not checked. */
+/**
+ * Returns the pools in which a member has a service, even if none of its servers is ready. The pool
+ * names aren't validated.
+ */
 export function poolsIn(member: Announcer): string[] {
   return [...recordOf(member).pools.keys()]
 }
 
-/** Returns a member's local replicas by the name of their service. */
+/** Returns a member's local replicas, keyed by service name. */
 export function localReplicasIn(member: Announcer): ReadonlyMap<string, LocalReplicas> {
   return recordOf(member).replicas
 }
 
 /**
- * Returns the member without the pools and services that `isRefused` chooses.
- * @param isRefused gets the pool, which a worker lacks. For local replicas, it also gets the service
+ * Returns a copy of the member whose record omits the pools and services for which `isRefused` returns
+ * true.
+ * @param isRefused Receives the pool name, which is undefined for a worker. For local replicas, it also
+ *   receives the service name.
  */
 export function withoutServices(
   member: SerfMember,
@@ -33,8 +38,8 @@ export function withoutServices(
 }
 
 /**
- * Returns the pools in which the member has a service, but no ready server. A pool with `scale` counts
- * only while the member is starting a replica, because a host without replicas is normal.
+ * Returns the pools in which the member has a service but no ready server. A pool with `scale` is only
+ * included while the member is starting a replica, because it is normal for a host to run no replicas.
  */
 export function unreadyPoolsIn(member: Announcer): string[] {
   const { pools, replicas } = recordOf(member)
@@ -44,8 +49,8 @@ export function unreadyPoolsIn(member: Announcer): string[] {
 
 /**
  * Maps each pool to the `concurrency` of its service. If hosts announce different values, the highest
- * wins. If any host of the pool announces none, the pool has no limit. So no member can throttle the
- * servers of another member.
+ * is used, and if any host in the pool announces none, the pool has no limit and is omitted. This
+ * prevents one member from throttling another member's servers.
  */
 export function concurrenciesIn(members: readonly SerfMember[]): Map<string, number> {
   const found = new Map<string, number>()
@@ -59,22 +64,25 @@ export function concurrenciesIn(members: readonly SerfMember[]): Map<string, num
   return new Map([...found].filter(([, concurrency]) => Number.isFinite(concurrency)))
 }
 
-/** Reads what a balancer announces about replicas. Returns undefined if the member is no balancer. */
+/**
+ * Returns what a load balancer announces about replicas, or undefined if the member isn't a load
+ * balancer.
+ */
 export function balancerViewIn(member: Announcer): BalancerAnnouncement | undefined {
   if (!isBalancer(member.tags)) return undefined
   const { wanted, down } = recordOf(member)
   return { wanted, isDown: host => down.has(host) }
 }
 
-/** A balancer that can call the orchestrator of a pool. */
+/** A load balancer that can call a pool's orchestrator. */
 export interface OrchestratorCaller {
   readonly name: string
-  /** The balancer with the lowest rank calls the orchestrator. Failed calls raise a balancer's rank. */
+  /** The load balancer with the lowest rank calls the orchestrator. Failed calls raise its rank. */
   readonly rank: number
   readonly isCalling: boolean
 }
 
-/** Returns the alive balancers that have an orchestrator for the pool. */
+/** Returns the load balancers that are alive and have an orchestrator configured for the pool. */
 export function callersOf(members: readonly SerfMember[], pool: string): OrchestratorCaller[] {
   return members.flatMap(member => {
     const entry = recordOf(member).calls.get(pool)
@@ -84,9 +92,10 @@ export function callersOf(members: readonly SerfMember[], pool: string): Orchest
 }
 
 /**
- * Converts a member into the `Peer` that placement uses. The status `leaving` becomes `alive`, because
- * it can be outdated: a member that leaves during a network split can keep it long after its return. A
- * member that really leaves is still recognized, because its record says that it is drained.
+ * Converts a member to the `Peer` type that placement uses. The status `leaving` is treated as `alive`
+ * because it can be out of date: a member that leaves during a network partition can keep that status
+ * long after it returns. A member that really is leaving is still recognized, because its record says
+ * that it is drained.
  */
 export function peerOf(member: SerfMember): Peer {
   const { name, status } = member
@@ -99,12 +108,15 @@ export function peerOf(member: SerfMember): Peer {
   }
 }
 
-/** Lists the applications that a host has. */
+/** Returns the names of the applications that are deployed on a host. */
 export function applicationsIn(member: Announcer): string[] {
   return [...recordOf(member).deploys.keys()]
 }
 
-/** Returns the number of the deploy whose servers a host runs. */
+/**
+ * Returns the number of the deploy whose servers a host currently runs, even if that deploy isn't
+ * complete yet. Returns undefined if the host doesn't have the application.
+ */
 export function deployNumberIn(member: Announcer, application: string): number | undefined {
   const numbers = recordOf(member).deploys.get(application)
   return numbers?.tried ?? numbers?.complete
@@ -115,7 +127,10 @@ export function completeNumberIn(member: Announcer, application: string): number
   return recordOf(member).deploys.get(application)?.complete
 }
 
-/** True while a host tries a new release of an application, and until its servers have gone back. */
+/**
+ * Returns true while a host is testing a new release of the application. After a rollback, it stays
+ * true until the host's servers run the earlier release again.
+ */
 export function hasLease(member: Announcer, application: string): boolean {
   return recordOf(member).deploys.get(application)?.tried !== undefined
 }

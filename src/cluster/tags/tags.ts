@@ -1,15 +1,19 @@
 /**
- * Says what a member's tags mean. `record.ts` reads what it runs. This file imports
- * nothing, so the configuration and short commands can use it without the rest of `cluster`.
+ * Defines the tags of a member and what they mean. The record, which describes what the member runs, is
+ * in `record.ts`. This file has no imports, so that the configuration and short-lived commands can use
+ * it without loading the rest of `cluster`.
  */
 
 export type Tags = Readonly<Record<string, string>>
 
-/** The value of the tag `role` by which members find the balancers. */
+/** The value of the `role` tag that identifies a load balancer. */
 export const BALANCER_ROLE = 'balancer'
-/** The digest and the newest entries of a member's record (`record.ts`). */
+/** The tag that carries the digest and the newest entries of a member's record (see `record.ts`). */
 export const RECORD_TAG = 'muster.record'
-/** The tag that marks an agent as the main process of a container. Its services end when it ends. */
+/**
+ * The tag that marks an agent as the main process of a container. When such an agent exits, its
+ * services are stopped too.
+ */
 export const CONTAINER_TAG = 'muster.container'
 /**
  * The tag that marks a member from which Traefik fetches the cluster's servers. Before a service stops, its
@@ -17,7 +21,10 @@ export const CONTAINER_TAG = 'muster.container'
  */
 export const TRAEFIK_TAG = 'muster.traefik'
 
-/** The digest of the member's shared state. Only a few members announce each digest. */
+/**
+ * The tag that carries the digest of the member's shared state. Only a few members announce each
+ * digest.
+ */
 export const STATE_TAG = 'muster.state'
 
 const POOL_PREFIX = 'pool.'
@@ -26,7 +33,7 @@ export function isBalancer(tags: Tags): boolean {
   return tags['role'] === BALANCER_ROLE
 }
 
-/** Adds the role of a balancer, unless the tags have another role. */
+/** Returns the tags with `role=balancer` added, unless they already have a role. */
 export function withBalancerRole(tags: Tags): Tags {
   return { ...tags, role: tags['role'] ?? BALANCER_ROLE }
 }
@@ -36,19 +43,27 @@ export function poolTag(pool: string): string {
   return POOL_PREFIX + pool
 }
 
-/** Returns the `pool.*` tags, as pairs of a pool and its endpoints. The names are not checked. */
+/**
+ * Returns the `pool.*` tags as pairs of a pool name and its endpoints. The pool names aren't validated.
+ */
 export function poolTagsIn(tags: Tags): [pool: string, endpoints: string][] {
   const found = Object.entries(tags).filter(([key]) => key.startsWith(POOL_PREFIX))
   return found.map(([key, value]) => [key.slice(POOL_PREFIX.length), value])
 }
 
-/** Returns the tags without those that only agents can read, and that change very often. */
+/**
+ * Returns the tags without `RECORD_TAG` and `STATE_TAG`, which change very often and are only
+ * meaningful to agents.
+ */
 export function readableTags(tags: Tags): Tags {
   const { [RECORD_TAG]: _record, [STATE_TAG]: _state, ...readable } = tags
   return readable
 }
 
-/** True if the member's agent is the main process of a container, so that its servers end with it. */
+/**
+ * Returns true if the member's agent is the main process of a container, which means that its servers
+ * stop when the agent exits.
+ */
 export function isContainerAgent(tags: Tags): boolean {
   return CONTAINER_TAG in tags
 }
@@ -57,22 +72,31 @@ export function stateDigestIn(tags: Tags): string | undefined {
   return tags[STATE_TAG]
 }
 
-/** Returns the name of an application's service or pool on the hosts, such as `shop_web`. Swarm's stacks do the same. */
+/**
+ * Returns the name that an application's service or pool has on the hosts, such as `shop_web`. Docker
+ * Swarm names the services of a stack in the same way.
+ */
 export function fullNameOf(application: string, name: string): string {
   return `${application}_${name}`
 }
 
-/** Returns the part of a name before its first `_`. It means something only if there is such an application. */
+/**
+ * Returns the application part of a full name, such as `shop` for `shop_web`, or an empty string if the
+ * name has no `_`. An application with that name doesn't necessarily exist.
+ */
 export function applicationOf(fullName: string): string {
   return fullName.slice(0, Math.max(0, fullName.indexOf('_')))
 }
 
-/** Returns the name that a service or a pool has in its application's file, such as `web`. */
+/** Returns the name that a service or pool has in `muster.yaml`, such as `web` for `shop_web`. */
 export function shortNameOf(fullName: string): string {
   return fullName.slice(fullName.indexOf('_') + 1)
 }
 
-/** True for a valid name of a pool. It has no dots, because the pool's second backend is called `<pool>.unsafe`. */
+/**
+ * Returns true if the value is a valid pool name. Dots aren't allowed, because the pool's second
+ * backend is called `<pool>.unsafe`.
+ */
 export function isPoolName(text: unknown): text is string {
   return typeof text === 'string' && /^[A-Za-z0-9_-]{1,48}$/.test(text)
 }

@@ -6,15 +6,17 @@ const POLL_MS = 300
 const NAMES_SHOWN_MAX = 10
 const WAIT_MS_MAX = 90_000
 /**
- * After a failed order of a certificate, the command keeps waiting if the retry is due within this time.
+ * If ordering a certificate fails, the command keeps waiting as long as the next attempt is due within
+ * this time.
  */
 const RETRY_MS_MAX = 10_000
 
 /**
  * Waits for the certificates that are missing or due for renewal, and prints the outcome.
- * @param hosts the names to wait for. Default: all
- * @param awaitsDns true also waits for a name that has a problem, because its record is about to change
- * @returns false if a certificate was not issued in time. The balancer keeps trying to get it
+ * @param hosts the domains to wait for; by default, all of them
+ * @param awaitsDns if true, it also keeps waiting for a domain that has a problem, because its DNS
+ *   record is about to change
+ * @returns false if a certificate wasn't issued in time. The load balancer keeps trying to obtain it.
  */
 export async function waitForCertificates(
   socket: string,

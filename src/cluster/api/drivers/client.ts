@@ -5,11 +5,12 @@ import { AgentUnreachableError, ApiResponseError, errorOfStatus } from '../error
 import { toRawRequest } from '../raw-request.ts'
 import { responseOf } from './response.ts'
 
-/** Time limit for a response. The parameter `wait` of a request must be shorter. */
+/** The default timeout for a response. A request's `wait` parameter must be shorter than this. */
 const RESPONSE_MS_MAX = 10_000
 /**
- * These wait until HAProxy has checked or loaded its file, or they ask the balancers several times in a row. The others
- * are steps of a deploy, which waits for a busy host.
+ * The endpoints that get a longer timeout. Some of them wait for HAProxy to check or load its
+ * configuration, and some query the load balancers several times in a row. The rest are steps of a
+ * deploy, which has to wait for a busy host.
  */
 const SLOW_ENDPOINTS: readonly string[] = [
   'POST /internal/notify-test',
@@ -23,7 +24,10 @@ const SLOW_ENDPOINTS: readonly string[] = [
   'POST /internal/deploy-interrupt',
 ]
 const SLOW_MS_MAX = 60_000
-/** Maximum length of a path with parameters. The agent accepts 8 KiB, including headers. */
+/**
+ * The maximum length of a path, including its query string. The agent accepts up to 8 KiB for the path
+ * and the headers together.
+ */
 const PATH_BYTES_MAX = 7_000
 
 /**
@@ -34,7 +38,8 @@ type Arguments<Request> = object extends Request
   : [request: Request, signal?: AbortSignal]
 
 /**
- * Sends a request to a running agent. The endpoint's row has its parameters and its response.
+ * Sends a request to a running agent over its Unix socket, and returns the response body. The types of
+ * the request and response come from the endpoint's entry in the route table.
  * @throws AgentUnreachableError, RefusedError, NotFoundError or ApiResponseError
  */
 export async function apiRequest<E extends EndpointFor<'socket'>>(

@@ -23,7 +23,10 @@ interface KeyedApiDeps extends ApiDeps {
   readonly record: (record: AuditRecord) => void
 }
 
-/** The most open connections that have not sent a valid key yet. One more closes the oldest of them. */
+/**
+ * The maximum number of open connections that haven't sent a valid key yet. When this limit is reached,
+ * a new connection causes the oldest of them to be closed.
+ */
 const UNTRUSTED_MAX = 128
 const UNTRUSTED_MS_MAX = 5_000
 const NO_KEY = 'the key is missing, expired or revoked; to get a new one, run: muster dashboard'
@@ -31,8 +34,8 @@ const NO_CODE =
   'this link was already used, has expired, or is for another host; to get a new one, run: muster dashboard'
 
 /**
- * Serves the dashboard page to everybody, and the API to callers with a key. It can listen on several
- * addresses.
+ * Serves the dashboard's HTML page to anyone, and the API to callers that have an API key. It can
+ * listen on several addresses.
  */
 export class KeyedApi implements AsyncDisposable {
   readonly #deps: KeyedApiDeps
@@ -47,16 +50,19 @@ export class KeyedApi implements AsyncDisposable {
     this.#refusals = new Refusals(deps.clock, deps.record)
   }
 
-  /** @throws the system's error */
+  /**
+   * Starts listening on a TCP address.
+   * @throws the system error if the address can't be bound
+   */
   async listen({ ip, port }: Address): Promise<void> {
     await this.#serve({ host: ip, port }, ['localhost', hostname().toLowerCase()])
   }
 
   /**
-   * Listens on a unix socket to which HAProxy forwards requests for the dashboard. Every local user may
-   * connect, as on loopback.
-   * @param host the host name under which HAProxy serves the dashboard
-   * @throws the system's error
+   * Listens on a Unix socket to which HAProxy forwards requests for the dashboard. Any local user may
+   * connect to the socket, just as they could to a loopback port.
+   * @param host the domain under which HAProxy serves the dashboard
+   * @throws the system error if the socket can't be created
    */
   async listenForProxy(path: string, host: string): Promise<void> {
     await rm(path, { force: true })
@@ -90,12 +96,14 @@ export class KeyedApi implements AsyncDisposable {
     if (key === undefined) response.setHeader('connection', 'close')
     else this.#removeUntrusted(socket)
 
-    // A program is no browser, and knows this host by any name.
+    // Skip the `Host` check for programs such as Prometheus. The check only protects browsers, and a
+    // program may reach this host under any domain.
     if (!isProgramRole(key?.role) && !isOwnHost(headers.host, hostNames)) {
       const advice = `use an IP address, or ${hostNames.join(' or ')}`
       return this.#refuse(response, 403, `the Host header does not match this machine; ${advice}`)
     }
-    // The page has no data, and a link to it may be on any site.
+    // Serve the dashboard's HTML before the cross-site check, because it contains no data and any site
+    // may link to it.
     if (endpoint === 'GET /' || endpoint === 'HEAD /') return await this.#sendPage(response)
     if (isFromOtherSite(headers))
       return this.#refuse(response, 403, 'requests from other sites are not allowed')
@@ -105,8 +113,8 @@ export class KeyedApi implements AsyncDisposable {
   }
 
   /**
-   * Answers a request that has a valid key. Makes sure that an action is recorded in the event log, with
-   * the name of the key's user.
+   * Responds to a request that has a valid key. If the request performs an action, this makes sure that
+   * the event log records it, together with the name of the key's user.
    */
   async #answerWithKey(
     request: Received,

@@ -23,7 +23,7 @@ test("a link lasts 10 minutes, a viewer's key 30 days, and the key for metrics f
   const first = await load()
   const [early, late] = [await first.add('viewer', 'anna'), await first.add('viewer', 'anna')]
   const metrics = await first.add('metrics', 'anna')
-  const keys = await load() // the next agent
+  const keys = await load() // Simulates a restart of the agent.
   nowMs = 599_999
   const { secret = '' } = (await keys.exchange(early.secret)) ?? {}
   expect(await (await load()).exchange(early.secret)).toBeUndefined()
@@ -48,7 +48,8 @@ test('many links push out the oldest links, but no key', async () => {
 test('if the file cannot be written, new keys work, and a revoked one does not come back', async () => {
   const keys = await load()
   const { secret } = await keys.add('metrics', 'bob')
-  const full = `${path}.${process.pid}.tmp` // each write fails, because its temporary file is a folder
+  // A directory at the path of the temporary file makes every write fail.
+  const full = `${path}.${process.pid}.tmp`
   mkdirSync(full)
   expect(await keys.exchange((await keys.add('operator', 'anna')).secret)).toBeDefined()
   expect(keys.isSaved).toBe(false)

@@ -4,7 +4,7 @@ import { type Clock, type Log, messageOf, StateFile } from '../../../base/tools/
 import { isProgramRole, ROLES } from '../responses/constants.ts'
 import type { KeyReport, Role } from '../responses/index.ts'
 
-/** An entry of the file. */
+/** An entry in the file of API keys. */
 type StoredKey = Omit<KeyReport, 'id'> & { readonly hash: string }
 export type KeyWithSecret = KeyReport & { readonly secret: string }
 
@@ -17,12 +17,15 @@ const KEY_MS = {
   traefik: undefined,
 }
 /**
- * The most keys for each combination of kind and role. With one common limit, many dashboard links could
- * push out the key of Prometheus.
+ * The maximum number of keys for each combination of kind and role. With a single shared limit,
+ * creating many dashboard links could evict the key that Prometheus uses.
  */
 const KEYS_MAX = 100
 
-/** A key in the file. Keys of programs (Prometheus, Traefik) never expire. All others need `untilMs`. */
+/**
+ * The schema of a stored key. Keys for programs (Prometheus and Traefik) never expire, and all other
+ * keys must have `untilMs`.
+ */
 const StoredKey = z
   .object({
     hash: z.string(),
@@ -32,7 +35,10 @@ const StoredKey = z
     untilMs: z.number().optional(),
   })
   .refine(({ role, untilMs }) => isProgramRole(role) === (untilMs === undefined))
-/** The file of the keys. A damaged entry does not spoil the others. */
+/**
+ * The schema of the file of API keys. Invalid entries are skipped, so that one damaged entry doesn't
+ * invalidate the other keys.
+ */
 const StoredKeys = z
   .array(z.unknown())
   .transform(entries => entries.flatMap(entry => StoredKey.safeParse(entry).data ?? []))
@@ -55,7 +61,8 @@ export class Keys {
   }
 
   /**
-   * True if the file has the current keys. After a failed write, new keys are lost when this agent ends.
+   * True if the file contains the current keys. After a failed write it is false, and new keys are lost
+   * when this agent exits.
    */
   get isSaved(): boolean {
     return this.#keys === this.#inFile
@@ -73,22 +80,29 @@ export class Keys {
   }
 
   /**
-   * Creates the one-time code for a dashboard link. For the roles `metrics` and `traefik`, creates a key
-   * directly.
+   * Creates the one-time code for a dashboard link. For the roles `metrics` and `traefik`, it creates
+   * an API key instead.
    */
   add(role: Role, user: string): Promise<KeyWithSecret> {
     return this.#add(isProgramRole(role) ? 'key' : 'code', role, user)
   }
 
-  /** Exchanges a code for a key, once. @returns undefined if the code is not valid */
+  /**
+   * Exchanges a one-time code for an API key.
+   * @returns undefined if the code is unknown, expired or already used
+   */
   async exchange(code: string): Promise<KeyWithSecret | undefined> {
     const found = this.#find('code', code)
     if (found === undefined) return undefined
-    this.#keys = this.#keys.filter(key => key !== found) // before any wait, or two could use it
+    // Remove it before any `await`, so that two requests can't both use it.
+    this.#keys = this.#keys.filter(key => key !== found)
     return await this.#add('key', found.role, found.user)
   }
 
-  /** @returns undefined if the key is unknown, expired or revoked */
+  /**
+   * Looks up an API key by its secret.
+   * @returns undefined if the key is unknown, expired or revoked
+   */
   find(secret: string): KeyReport | undefined {
     const found = this.#find('key', secret)
     return found && reportOf(found)
@@ -98,7 +112,10 @@ export class Keys {
     return this.#valid(this.#keys).map(reportOf)
   }
 
-  /** @param which an id, a user, or `all`. @returns the revoked keys and codes */
+  /**
+   * Revokes keys and one-time codes, and returns those that it revoked.
+   * @param which a key's ID, a user name, or `all`
+   */
   async revoke(which: string): Promise<KeyReport[]> {
     const matches = ({ id, user }: KeyReport) => [id, user, 'all'].includes(which)
     const revoked = this.list().filter(matches)
@@ -131,7 +148,10 @@ export class Keys {
     return { ...reportOf(added), secret }
   }
 
-  /** Replaces the keys, and saves them. Never throws, because a full disk must not lock the operator out. */
+  /**
+   * Replaces the keys, and saves them. Never throws, because a full disk must not lock the operator
+   * out.
+   */
   async #replace(keys: readonly StoredKey[]): Promise<void> {
     this.#keys = keys
     try {
@@ -140,7 +160,8 @@ export class Keys {
     } catch (failure) {
       const text = "cannot save the dashboard's keys, so they only work until this agent exits"
       this.#log.warn({ reason: messageOf(failure) }, text)
-      // The next agent must not bring back a revoked key or a used code.
+      // Delete the outdated file, because the next agent would otherwise restore a revoked key or a
+      // used code from it.
       if (this.#valid(this.#inFile).some(key => !keys.includes(key))) await this.#file.deleteIfStale()
     }
   }

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import type { ServerResponse } from 'node:http'
 
-/** The dashboard as one file, in each encoding. */
+/** The dashboard as a single HTML file, in each supported content encoding. */
 export interface Page {
   readonly bodies: Readonly<Record<'br' | 'gzip' | 'identity', Buffer>>
   readonly etag: string
@@ -14,7 +14,10 @@ const DIST = import.meta.url.endsWith('.ts') ? '../../../../dist' : '..'
 const SCRIPT = /<script[^>]*>(.*?)<\/script>/s
 const STYLE = /<style[^>]*>(.*?)<\/style>/s
 
-/** @throws the system's error */
+/**
+ * Reads the built dashboard from `dist`, and computes its ETag and content security policy.
+ * @throws the system error if the file can't be read
+ */
 export async function readPage(): Promise<Page> {
   const { brotliDecompressSync, gzipSync } = await import('node:zlib')
   const br = await readFile(new URL(`${DIST}/page.html.br`, import.meta.url))
@@ -33,7 +36,10 @@ export async function readPage(): Promise<Page> {
   return { bodies: { br, gzip: gzipSync(identity), identity }, etag: `W/"${hashOf(html)}"`, policy }
 }
 
-/** Sends the page in an encoding that the browser accepts. Over plain HTTP, Chromium accepts brotli only from localhost. */
+/**
+ * Sends the dashboard in an encoding that the browser accepts. Brotli alone isn't enough, because over
+ * plain HTTP, Chromium only accepts it from localhost.
+ */
 export function sendPage(response: ServerResponse, { bodies, etag, policy }: Page): void {
   const { 'accept-encoding': accepted = '', 'if-none-match': known } = response.req.headers
   const headers = {

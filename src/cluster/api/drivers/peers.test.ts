@@ -113,7 +113,8 @@ test('an agent gets a response while an untrusted peer holds 600 silent connecti
   for (let i = 0; i < 600; i++) {
     const socket = connect({ host: address.ip, port: address.port, localAddress: '127.0.0.2' })
     untrusted.push(socket.on('error', () => undefined))
-    if (i % 200 === 199) await once(socket, 'connect') // more would overflow the queue of the kernel
+    // More than 200 connections at once would overflow the kernel's listen backlog.
+    if (i % 200 === 199) await once(socket, 'connect')
   }
   expect(await askPeer('web-1', address, { keys: [KEY] }, STATUS)).toMatchObject({ status: 200 })
 })

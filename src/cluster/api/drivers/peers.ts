@@ -1,7 +1,8 @@
 /**
- * HTTPS between the agents of a cluster. TLS 1.3 with a pre-shared key needs no certificates: the key is
- * derived from the cluster key, so only agents with the cluster key can ask or answer. Requests that only
- * balancers may send use a key that is derived from the balancer key.
+ * HTTPS between the agents of a cluster. It uses TLS 1.3 with a pre-shared key, so no certificates are
+ * needed. The pre-shared key is derived from the cluster key, which means that only agents with the
+ * cluster key can send or respond to requests. Requests that only load balancers may send use a key
+ * derived from the balancer key instead.
  */
 import { hkdfSync } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
@@ -47,13 +48,22 @@ interface PeerApiDeps extends ApiDeps {
 }
 
 const UPGRADE = { connection: 'upgrade', upgrade: 'muster' }
-/** Without `ca`, Node loads the certificates of all public authorities. */
+/**
+ * The TLS options. `ca` is empty because Node would otherwise load the certificates of all public
+ * authorities.
+ */
 const TLS = { minVersion: 'TLSv1.3' as const, ciphers: 'TLS_AES_128_GCM_SHA256:PSK', ca: [] }
-/** All outgoing connections share this context. Node would make one for each, and free it late. */
+/**
+ * The TLS context that all outgoing connections share. By default, Node would create one context per
+ * connection, and be slow to free them.
+ */
 const CLIENT_CONTEXT = createSecureContext(TLS)
 const USER_CHARACTERS_MAX = 60
 const HANDSHAKE_MS_MAX = 5_000
-/** The timeout of a request. The longest one, `GET /v1/logs`, waits up to 5 s. */
+/**
+ * The default timeout for a request to another agent. The slowest request, `GET /v1/logs`, waits for up
+ * to 5 s.
+ */
 export const ASK_TIMEOUT_MS = 9_000
 /** The default of a route's `responseBytesMax`. */
 const RESPONSE_BYTES_MAX = 16 * 1024
@@ -65,7 +75,7 @@ const IDLE_MS_MAX = 4_000
 
 /**
  * Serves the part of the API that other agents may use.
- * @throws the system's error
+ * @throws the system error if the address can't be bound
  */
 export async function startPeerApi(
   address: Address,
@@ -76,8 +86,8 @@ export async function startPeerApi(
   const balancerSecret = deps.balancerKey && pskOf(deps.balancerKey)
   /**
    * Maps each connection to the identity of its pre-shared key. A client can offer several identities,
-   * and `pskCallback` is called for each. Only the last one is kept, because the handshake proves only
-   * that one.
+   * and `pskCallback` is called for each of them. Only the last identity is kept, because it is the
+   * only one that the handshake authenticates.
    */
   const identities = new WeakMap<object, string>()
   const isBalancer = (socket: object) =>
@@ -97,7 +107,8 @@ export async function startPeerApi(
   const mayCommand = networkTest(deps.commandsFrom)
   const closing = handleRequests(server, deps.log, async (request, response) => {
     const { socket } = response.req
-    // The key may have been removed since the handshake. An honest agent connects again, with its new key.
+    // Close the connection if its key was removed after the handshake. A legitimate agent will
+    // reconnect with its new key.
     if (secretOf(identities.get(socket)) === undefined) return void socket.destroy()
     const ip = unmappedIp(socket.remoteAddress ?? '?')
     const signed = { ...withSender(request, ip), isRestricted: !mayCommand(ip) }
@@ -117,12 +128,18 @@ export async function startPeerApi(
   return closing
 }
 
-/** Sends requests to other agents with one key. For each agent, one idle connection stays open for 4 s. */
+/**
+ * Sends requests to other agents, authenticated with the first key in `ClusterKeys`. One idle
+ * connection per agent is kept open for 4 s.
+ */
 export class PeerClient implements Disposable {
   readonly #cluster: ClusterKeys
   readonly #routes: RouteTable
   readonly #clock: Clock
-  /** The pool of connections. No TLS session is resumed, so each connection proves the key. */
+  /**
+   * The connection pool. TLS session resumption is disabled, so that every connection has to
+   * authenticate with the key.
+   */
   readonly #connections = new Agent({
     keepAlive: true,
     maxFreeSockets: 1,
@@ -136,7 +153,11 @@ export class PeerClient implements Disposable {
     this.#clock = clock
   }
 
-  /** @throws PeerUnreachableError, or InvalidResponseError if the response is no JSON, or too large for its route */
+  /**
+   * Sends a request to another agent, and returns its response without validating it.
+   * @throws PeerUnreachableError if the agent doesn't respond
+   * @throws InvalidResponseError if the response isn't JSON, or is too large for its route
+   */
   async send(
     node: string,
     address: Address,
@@ -147,7 +168,8 @@ export class PeerClient implements Disposable {
     const route = routeOf(this.#routes, `${method} ${path.split('?')[0]}`)
     const bytesMax = route?.responseBytesMax ?? RESPONSE_BYTES_MAX
     const key = this.#cluster.keys[0] as Uint8Array
-    // The other agent may just be closing a kept connection. So only a request that can be sent again uses one.
+    // Only reuse a pooled connection for requests that are safe to retry, because the other agent may
+    // be closing that connection at the same moment.
     const agent = (method === 'GET' || route?.isIdempotent === true) && this.#connections
     const options = { ...clientOptions(address, key), method, path, agent, timeout: timeoutMs, signal }
     let outgoing = request(options)
@@ -172,8 +194,9 @@ export class PeerClient implements Disposable {
 }
 
 /**
- * Opens a stream of bytes to another balancer's agent, by HTTP's `Upgrade`. The caller must close it.
- * @throws the system's error, or an error that says that the agent refuses the stream
+ * Opens a byte stream to another load balancer's agent, using HTTP `Upgrade`. The caller must close the
+ * stream.
+ * @throws if the connection fails or the agent refuses the stream
  */
 export function openPeerStream(
   address: Address,
@@ -205,7 +228,8 @@ function clientOptions({ ip, port }: Address, key: Uint8Array) {
     agent: false,
     timeout: ASK_TIMEOUT_MS,
     pskCallback: () => pskOf(key),
-    // A server can ignore the key, and send a certificate that it has got for any public name.
+    // Reject any server that presents a certificate. A server could otherwise bypass the pre-shared key
+    // by sending a certificate that it obtained for some public domain.
     checkServerIdentity: (_name: string, { raw }: Partial<PeerCertificate>) =>
       raw && new Error('it sent a certificate instead of authenticating with the pre-shared key'),
   }
@@ -224,14 +248,18 @@ function withSender(request: Received, ip: string): Received {
 
 function unreachableText(name: string, address: Address, cause: unknown): string {
   const where = `the agent on ${name} is not responding at ${formatAddress(address)}`
-  // The alert of a server that does not know the key has different names in OpenSSL's versions.
+  // Match several words, because the TLS alert that a server sends for an unknown key has different
+  // names in different OpenSSL versions.
   const isOtherKey = /alert|handshake|psk|decrypt/i.test(messageOf(cause))
   return isOtherKey
     ? `${where}: it has a different cluster key (cluster.encrypt)`
     : `${where}: ${messageOf(cause)}`
 }
 
-/** Derives the pre-shared key, once. Each request is compared with up to 64 cluster keys. */
+/**
+ * Derives the TLS pre-shared key and its identity from a cluster key. The result is cached, because
+ * each request is compared with up to 64 cluster keys.
+ */
 const pskOf = memoize((clusterKey: Uint8Array) => {
   const derive = (purpose: string, bytes: number) =>
     Buffer.from(hkdfSync('sha256', clusterKey, '', `muster agents: ${purpose}`, bytes))

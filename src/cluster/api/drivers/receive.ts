@@ -2,7 +2,10 @@ import type { IncomingMessage } from 'node:http'
 import { ApiResponseError } from '../errors.ts'
 import type { Received } from '../respond.ts'
 
-/** The maximum size of a request's body. With all 512 connections of a server, the bodies take 32 MiB. */
+/**
+ * The maximum size of a request body. Even if all of a server's 512 connections send a body at once,
+ * the bodies only use 32 MiB of memory.
+ */
 const BODY_BYTES_MAX = 64 * 1024
 
 /**
@@ -15,7 +18,10 @@ export function receive(request: IncomingMessage): Received {
   return { method: request.method ?? '', path, query, readBody: () => readJson(request) }
 }
 
-/** Reads the body as JSON. The server's `requestTimeout` limits the time. */
+/**
+ * Reads the request body and parses it as JSON. There is no timeout here, because the server's
+ * `requestTimeout` already applies.
+ */
 function readJson(request: IncomingMessage): Promise<unknown> {
   return new Promise((resolve, reject) => {
     const chunks: Buffer[] = []

@@ -2,16 +2,19 @@ import type { ClientRequest, IncomingMessage } from 'node:http'
 import { LateResponseError } from '../errors.ts'
 import type { RawResponse } from '../endpoints.ts'
 
-/** Maximum size of a response. An agent with 1000 servers answers with 0.2 MB. */
+/**
+ * The default limit on the size of a response. For comparison, an agent with 1000 servers sends a
+ * response of 0.2 MB.
+ */
 const RESPONSE_BYTES_MAX = 16 * 1024 * 1024
 
-/** A response is too large, or is no JSON. */
+/** A response was too large, or wasn't valid JSON. */
 export class UnreadableResponseError extends Error {}
 
 /**
- * Sends a request, and reads the JSON in its response.
+ * Sends a request, and parses its response as JSON.
  * @param requestBody is sent as JSON
- * @throws the system's error, LateResponseError, or UnreadableResponseError
+ * @throws a system error, LateResponseError or UnreadableResponseError
  */
 export function responseOf(
   outgoing: ClientRequest,
@@ -42,7 +45,8 @@ export function responseOf(
     outgoing.on('error', reject)
     if (requestBody === undefined) return void outgoing.end()
     const json = JSON.stringify(requestBody)
-    // Without the length, Node does not mark the body of a DELETE.
+    // Set `content-length` explicitly, because Node would otherwise send the body of a DELETE request
+    // without a header that announces it.
     outgoing
       .setHeader('content-type', 'application/json')
       .setHeader('content-length', Buffer.byteLength(json))

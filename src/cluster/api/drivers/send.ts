@@ -5,7 +5,7 @@ import type { ApiRoute } from '../route.ts'
 
 const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
-/** Sends a response as JSON and without secrets, unless its route says otherwise. */
+/** Sends a response as JSON with its secrets hidden, unless the route specifies otherwise. */
 export function send(response: ServerResponse, { status, body }: RawResponse, route?: ApiRoute): void {
   const isMetrics = route?.format === 'metrics' && typeof body === 'string'
   const text = isMetrics ? body : `${jsonOf(body, route)}\n`

@@ -21,22 +21,23 @@ interface ApiConfig {
  */
 export interface ApiDeps {
   readonly log: Log
-  /** Returns undefined while the agent starts. */
+  /** Returns the backend, or undefined while the agent is still starting. */
   readonly backend: () => ApiBackend | undefined
 }
 
 /**
- * The most open connections of one API server, so that hanging clients cannot use up the agent's file
- * descriptors. The limit is high because `muster logs -f --all-hosts` needs one connection for each
- * host.
+ * The maximum number of open connections per API server, so that hanging clients can't use up the
+ * agent's file descriptors. The limit is high because `muster logs -f --all-hosts` needs one connection
+ * for each host.
  */
 const CONNECTIONS_MAX = 512
 export const HTTP_LIMITS = { requestTimeout: 10_000, maxHeaderSize: 8192 }
 
 /**
- * Serves the API on the unix socket. Replaces the socket of a killed agent, but not that of a running one.
- * @returns the running API. Its disposal closes all connections and removes the socket
- * @throws SocketTakenError, or the system's error. Then nothing is left open
+ * Serves the API on the Unix socket. A socket left behind by a killed agent is replaced, but the socket
+ * of a running agent isn't.
+ * @returns the running API. Disposing of it closes all connections and removes the socket.
+ * @throws SocketTakenError or a system error, in which case nothing is left open
  */
 export async function startApi(
   { socketPath }: ApiConfig,
@@ -55,11 +56,11 @@ export async function startApi(
   scope.use(handleRequests(server, log, answer))
   scope.use(streams)
   await listen(server, { path: socketPath })
-  return scope.move() // an error before this line closes the server
+  return scope.move() // if anything above throws, `scope` closes the server
 }
 
 /**
- * Makes a server pass each request to `answer`.
+ * Passes each request that `server` receives to the `answer` callback.
  * @returns a disposable that closes the server and all its connections
  */
 export function handleRequests(
@@ -75,21 +76,25 @@ export function handleRequests(
     })
   })
   server.on('error', error => {
-    // `listen` reports errors that occur before the server listens.
+    // Errors that occur before the server is listening are reported by `listen` instead.
     if (server.listening) log.error({ error: messageOf(error) }, 'the API failed')
   })
   server.maxConnections = CONNECTIONS_MAX
   return { [Symbol.asyncDispose]: () => close(server) }
 }
 
-/** Resolves when the server listens. A unix socket gets the mode 0600. @throws the system's error */
+/**
+ * Starts listening, and resolves once the server accepts connections. A Unix socket is created with
+ * mode 0600.
+ * @throws the system error if the address can't be bound
+ */
 export function listen(
   server: Server,
   where: { path: string } | { host: string; port: number },
 ): Promise<void> {
   return new Promise((resolve, reject) => {
     server.once('error', reject)
-    const umask = process.umask(0o177) // only the agent's user and root may use a unix socket
+    const umask = process.umask(0o177) // only the agent's user and root may use the Unix socket
     server.listen(where, () => {
       server.removeListener('error', reject)
       resolve()
@@ -105,7 +110,10 @@ function close(server: Server): Promise<void> {
   })
 }
 
-/** True if a process listens on the socket. A unix socket accepts or refuses at once. */
+/**
+ * Returns true if a process is listening on the socket. No timeout is needed, because a Unix socket
+ * accepts or refuses a connection immediately.
+ */
 function isListening(socketPath: string): Promise<boolean> {
   return new Promise(resolve => {
     const socket = connect(socketPath)
@@ -113,6 +121,7 @@ function isListening(socketPath: string): Promise<boolean> {
       socket.destroy()
       resolve(true)
     })
-    socket.once('error', failure => resolve(hasCode(failure, 'EAGAIN'))) // too many clients wait
+    // EAGAIN means that a listener exists, but its backlog is full.
+    socket.once('error', failure => resolve(hasCode(failure, 'EAGAIN')))
   })
 }

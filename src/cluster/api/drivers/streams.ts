@@ -10,10 +10,11 @@ const STREAMS_MAX = 32
 const TOO_MANY = `${STREAMS_MAX} dashboards are already open, which is the maximum; close one of them`
 /**
  * A client is disconnected if its unsent data exceeds this size plus the size of the stream's largest
- * event. One event alone can be large: a `report` for 5,000 servers has over 1 MB.
+ * event. The largest event is added because a single event can be big: a `report` for 5,000 servers is
+ * over 1 MB.
  */
 const UNSENT_BYTES_MAX = 1024 * 1024
-/** How long the streams may take to send their last events when the agent ends. */
+/** How long the streams may take to send their last events when the agent shuts down. */
 const END_MS_MAX = 500
 /**
  * After this many seconds without an event, the stream sends a comment as a keep-alive. Without it, the
@@ -26,31 +27,33 @@ const HEADERS = {
   'x-accel-buffering': 'no',
 }
 
-/** Sends server-sent events, and owns the open streams. */
+/** Sends server-sent events, and keeps track of the open event streams. */
 export class Streams implements AsyncDisposable {
   readonly #open = new Set<ServerResponse>()
   /**
-   * True after the event `bye`. New streams are then refused, because an open stream would keep HAProxy
-   * from stopping.
+   * True once the `bye` event was sent or shutdown has begun. New streams are then refused, because an
+   * open stream would keep HAProxy from stopping.
    */
   #isEnding = false
 
   /**
-   * Sends a response. If the route has events, the response stays open.
-   * @param isAllowed is asked before each event, and each second. False ends the stream
+   * Sends a response. For a route that streams events, the response stays open.
+   * @param isAllowed is called before each event and once a second. If it returns false, the stream is
+   *   closed.
    */
   send(response: ServerResponse, answer: RawResponse, route: ApiRoute, isAllowed = () => true): void {
     if (route.format !== 'events' || answer.status !== 200) return send(response, answer, route)
     if (this.#isEnding) return sendError(response, 503, 'the agent is shutting down')
     if (this.#open.size >= STREAMS_MAX) return sendError(response, 429, TOO_MANY)
-    // A request that waits behind another one gets no `close` event if the client goes away.
+    // Refuse a pipelined request that is queued behind another request, because it wouldn't get a
+    // `close` event if the client disconnected.
     if (response.socket === null)
       return sendError(
         response,
         400,
         'an event stream cannot be requested while another request is pending on the same connection',
       )
-    // The client may have gone while the handler ran.
+    // The client may have disconnected while the handler was running.
     if (!response.destroyed) this.#follow(answer.body as Events, response, isAllowed)
   }
 

@@ -1,6 +1,9 @@
 import * as z from 'zod'
 
-/** The type of the data that a schema describes. Nobody changes a response, so all of it is read-only. */
+/**
+ * The type of the data that a schema describes. It is deeply read-only, because responses are never
+ * modified.
+ */
 export type Infer<S extends z.ZodType> = DeepReadonly<z.output<S>>
 
 type DeepReadonly<T> = unknown extends T
@@ -27,7 +30,7 @@ export const Why = z
       return Why.optional().describe('A second reason, or advice.')
     },
   })
-  .catchall(z.any()) // with `unknown`, TypeScript would accept no interface as a reason
+  .catchall(z.any()) // with `z.unknown()`, TypeScript wouldn't accept an interface type as a `Why`
   .describe(
     'A machine-readable reason. It has a code, and a field for each value in the corresponding message, such as `pool`.',
   )

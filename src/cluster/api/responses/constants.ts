@@ -1,6 +1,6 @@
 /**
- * The API's constants that are needed at run time. They have their own file, so that importing them does
- * not load the schemas.
+ * The API constants that are needed at run time. They are in a separate file, so that importing them
+ * doesn't load the schemas.
  */
 
 /** The kinds of event log records. */
@@ -29,12 +29,13 @@ export function isProgramRole(role: unknown): role is 'metrics' | 'traefik' {
 }
 
 /**
- * The stages of a deploy on one host, in their order:
+ * The stages of a deploy on one host, in order:
  * - `open`: no other deploy of the application can begin.
- * - `prepared`: new pools, databases and other pulled images are added.
- * - `servers`: the services with a pool run the new release.
- * - `all`: so do all workers. One host has tried each of them before.
- * - `domains`: each domain leads to its pool in the new release. Only balancers get this stage, if a domain moves.
+ * - `prepared`: new pools, databases and other services that use pulled images are added.
+ * - `servers`: the services that have a pool run the new release.
+ * - `all`: all workers run the new release too. Each worker has already been tried on one host.
+ * - `domains`: each domain is routed to its pool in the new release. This stage only applies to load
+ *   balancers, and only if a domain moves to another pool.
  */
 export const STAGES = ['open', 'prepared', 'servers', 'all', 'domains'] as const
 export type Stage = (typeof STAGES)[number]

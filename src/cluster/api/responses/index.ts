@@ -1,4 +1,7 @@
-/** The responses of the promised API. Each schema that is exported here has the same name in schema/openapi.json. */
+/**
+ * The response schemas of the public API. Each schema that is exported here appears under the same name
+ * in schema/openapi.json.
+ */
 export * from './addresses.ts'
 export * from './alerts.ts'
 export * from './applications.ts'

@@ -1,6 +1,7 @@
 /**
- * The traffic of all balancers over time, and the requests that have failed. Counts come from HAProxy's
- * counters. Response times and paths come from its access log. Times are Unix times in ms.
+ * The response schemas for the traffic of all load balancers over time, and for failed requests. Counts
+ * come from HAProxy's counters, while response times and paths come from its access log. Timestamps are
+ * Unix times in milliseconds.
  */
 import * as z from 'zod'
 import { RANGES } from './constants.ts'

@@ -1,6 +1,7 @@
 /**
- * All pools and their traffic as one balancer sees them: the data of the dashboard and `/metrics`.
- * Times are Unix times in ms by the agent's clock. Texts can come from untrusted peers.
+ * The response schemas for the dashboard and `/metrics`, which describe all pools and their traffic as
+ * one load balancer sees them. Timestamps are Unix times in milliseconds, according to the agent's
+ * clock. Strings may come from untrusted peers.
  */
 import * as z from 'zod'
 import { Alert, Status, Summary } from './alerts.ts'

@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import { type Infer, integer, text } from './common.ts'
 
-/** A Unix time in ms, limited to what JavaScript can format. */
+/** A Unix time in milliseconds, limited to the range that JavaScript can format as a date. */
 const time = integer.min(0).max(1e14)
 
 export const RunReport = z
