@@ -21,7 +21,11 @@ function startAgent({ hasStopped = false, hasApplication = true } = {}) {
     marker: { write: () => void (host.hasStopped = true), take: () => hasStopped },
     readCpuWaitMs: () => host.cpuWaitMs,
   })
-  /** @returns the conditions that are announced afterwards */
+  /**
+   * Advances the clock by `seconds`, with one pass each second. In each second, the agent waits
+   * `cpuWaitMs` for a CPU.
+   * @returns the conditions that the host announces afterwards, separated by commas
+   */
   const run = (seconds: number, cpuWaitMs = 0) => {
     for (let second = 0; second < seconds; second++) {
       clock.advance(1_000)

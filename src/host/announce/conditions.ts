@@ -12,17 +12,27 @@ interface HostConditionsDeps {
   readonly readCpuWaitMs: () => number
 }
 
-/** A little longer than systemd gives the agent to stop. */
+/**
+ * How long the `stopping` condition lasts. This is slightly longer than the time that systemd allows
+ * for the agent to stop.
+ */
 const STOPPING_MS_MAX = 200_000
-/** A start ends when all services have been ready for `settle`. By then, their clients on other hosts have recovered too. */
+/**
+ * The `starting` condition ends once no service has been starting for `settle` ms, by which time the
+ * services' clients on other hosts have recovered too. It never lasts longer than `max` ms.
+ */
 const STARTING_MS = { settle: 40_000, max: 150_000 }
 /**
- * The host is overloaded if the agent had to wait `waitMs` for a CPU between two passes, `count` times within
- * `windowMs`. It stays so for `holdMs`, so that its alert doesn't flap. The agent's own start doesn't count.
+ * The host counts as overloaded if the agent had to wait at least `waitMs` for a CPU between two
+ * passes, and that happened `count` times within `windowMs`. The condition then lasts for `holdMs`, so
+ * that its alert doesn't flap. The first `afterMs` after the agent starts are ignored.
  */
 const OVERLOAD = { waitMs: 1_000, count: 3, windowMs: 60_000, holdMs: 300_000, afterMs: 30_000 }
 
-/** Announces in this host's record while it is stopping, starting or overloaded. Each condition ends by itself. */
+/**
+ * Announces in this host's record that the host is stopping, starting or overloaded. Each of these
+ * conditions expires by itself.
+ */
 export class HostConditions {
   readonly #deps: HostConditionsDeps
   readonly #startedAtMs: number
@@ -39,7 +49,11 @@ export class HostConditions {
     this.#announce()
   }
 
-  /** Says that this host stops, and is expected back. Other hosts may come and go, for example with autoscaling. */
+  /**
+   * Announces that this host is stopping and is expected to come back. Does nothing unless the host is
+   * a load balancer or has a deploy in its record, because other hosts may come and go, for example
+   * with autoscaling.
+   */
   announceStop(): void {
     const { tags, clock, marker } = this.#deps
     if (tags.record.record.deploys.size === 0 && !isBalancer(tags.ownTags)) return
@@ -49,7 +63,7 @@ export class HostConditions {
     this.#announce()
   }
 
-  /** Call it each second. */
+  /** Updates the conditions and announces them. Call this once a second. */
   pass(): void {
     const { clock, supervisor, readCpuWaitMs } = this.#deps
     const nowMs = clock.nowMs()

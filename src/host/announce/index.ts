@@ -1,4 +1,7 @@
-/** announce: writes the services of this host into its tags, and tells each change to the cluster at once. */
+/**
+ * Publishes this host's services in its record and tags, and announces each change to the cluster
+ * immediately.
+ */
 export { TagsFile } from './drivers/tags-file.ts'
 export { assertTagsFit, NodeTags } from './node-tags.ts'
 export { untilStarted } from './until-started.ts'

@@ -86,7 +86,10 @@ test('the agent refuses tags that would become too long when all endpoints are r
   expect(() => assertTagsFit(own, [web])).toThrow(TagsTooLargeError)
 })
 
-/** @param step the difference between two ports */
+/**
+ * Returns a host with `count` ready servers in the pool `web`.
+ * @param step the difference between the ports of consecutive servers
+ */
 function hostWith(count: number, step: number) {
   const endpoints = Array.from({ length: count }, (_, i) => ({
     pool: 'web',

@@ -30,9 +30,15 @@ import {
   TRAEFIK_TAG,
 } from '../../cluster/tags/tags.ts'
 
-/** The bytes that the tags of Muster need at least, on a host with servers or replicas. */
+/**
+ * The number of bytes of the tag size limit that Muster reserves for its own tags, on a host that has
+ * services to announce.
+ */
 const RESERVED_BYTES = 96
-/** Each announcement costs each member a pass. So after `burst` of them, changes are collected for `pauseMs`. */
+/**
+ * The rate limit for announcements, each of which makes every member run a pass of its control loop.
+ * After a burst of `burst` announcements, changes are batched into one announcement every `pauseMs`.
+ */
 const PACE = { burst: 20, pauseMs: 200 }
 
 interface OwnEndpoint extends ServiceEndpoint {
@@ -50,8 +56,9 @@ interface NodeTagsDeps {
 }
 
 /**
- * The tags and the record of this node. The tags are `ownTags`, such as `role`, the record's tag, and `pool.*` tags
- * for Serf's tools while there is room. Every change is announced to the cluster.
+ * Maintains this node's tags and record, and announces every change to the cluster. The tags consist of
+ * the operator's `ownTags` (such as `role`), the tag that carries the record, and, if there is room,
+ * `pool.*` tags for Serf's tools.
  */
 export class NodeTags {
   readonly #deps: NodeTagsDeps
@@ -61,21 +68,27 @@ export class NodeTags {
   readonly #draining = new Map<string, string>()
   /** Maps the name of a service that still runs, but is no longer announced, to its `Instance.id`. */
   readonly #withdrawn = new Map<string, string>()
-  /** Maps the name of a service that is being stopped, but still takes new requests, to its `Instance.id`. */
+  /**
+   * Maps the name of a service that is being stopped, but should still get new requests, to its
+   * `Instance.id`.
+   */
   readonly #undrained = new Map<string, string>()
-  /** The ready endpoints of labeled containers, which Muster has not started itself. */
+  /** The ready endpoints of labeled containers, which weren't started by Muster. */
   #containers: readonly ServiceEndpoint[] = []
   readonly #record = new OwnRecord()
-  /** The digest of the shared state, or an empty text if this node announces none. */
+  /** The digest of the shared state, or an empty string if this node doesn't announce a digest. */
   #stateDigest = ''
-  /** The last result of `all`, and what it was made of. */
+  /** Caches the latest result of `all`, together with the inputs from which it was computed. */
   #last: { readonly copy: RecordCopy; readonly baseJson: string; readonly tags: Tags } | undefined
   #serf: Serf | undefined
   #announced: Tags = {}
-  /** True if a change is not announced yet that the hosts of replicas must know. */
+  /**
+   * True if the next announcement contains a change that must also be sent directly to the hosts that
+   * run replicas.
+   */
   #hasNewsForHosts = false
   #hasWarned = false
-  /** The state of a token bucket for `PACE`: the time at which it is full again. */
+  /** The time at which the token bucket that enforces `PACE` will be full again. */
   #paidAtMs = Number.NEGATIVE_INFINITY
   #timer: Timer | undefined
 
@@ -99,7 +112,10 @@ export class NodeTags {
     return { tags: this.#ownTags, record: this.record.record }
   }
 
-  /** Returns all current tags. They include services that still run with an old configuration. */
+  /**
+   * Updates the record from the supervisor's services, and returns all of this node's tags. Services
+   * that still run with an old configuration are included.
+   */
   all(): Tags {
     const services = this.#deps.supervisor.services()
     this.#setSection('pools', this.#pools(services))
@@ -118,7 +134,10 @@ export class NodeTags {
     return this.#last.tags
   }
 
-  /** Starts to announce changes. @param firstTags the tags in the node's first alive message */
+  /**
+   * Starts announcing changes through `serf`.
+   * @param firstTags the tags that the node already sent in its first alive message
+   */
   follow(serf: Serf, firstTags: Tags): void {
     this.#serf = serf
     this.#announced = firstTags
@@ -131,8 +150,8 @@ export class NodeTags {
   }
 
   /**
-   * Announces the endpoints of labeled containers, which Muster has not started itself.
-   * @param attachments the versions of the documents that describe them
+   * Announces the endpoints of labeled containers, which weren't started by Muster.
+   * @param attachments the versions of the record's attachments that describe the containers
    */
   setContainers(
     containers: readonly ServiceEndpoint[],
@@ -144,8 +163,8 @@ export class NodeTags {
   }
 
   /**
-   * Replaces a section of the record. A change is also sent directly to the hosts that share replicas,
-   * because gossip is slow when many members change their tags at once.
+   * Replaces a section of the record, and announces it if it changed. The change is also sent directly
+   * to the hosts that run replicas, because gossip is slow when many members change their tags at once.
    */
   setEntries<S extends Exclude<Section, 'pools' | 'coming' | 'attachments'>>(
     section: S,
@@ -158,21 +177,32 @@ export class NodeTags {
     this.announce()
   }
 
-  /** Announces the numbers of an application's deploys. Without any, the host lacks the application. */
+  /**
+   * Announces an application's deploy numbers on this host. If neither number is given, the application
+   * is removed from the record.
+   * @param complete the number of the last completed deploy
+   * @param tried the number of the deploy whose release currently runs under a lease
+   */
   setDeploy(application: string, complete = 0, tried?: number): void {
     const deploys = new Map(this.record.record.deploys).set(application, { complete, tried })
     if (complete === 0 && tried === undefined) deploys.delete(application)
     this.setEntries('deploys', deploys)
   }
 
-  /** @param digest an empty one removes the tag */
+  /**
+   * Announces the digest of the shared state.
+   * @param digest an empty string removes the digest's tag
+   */
   setStateDigest(digest: string): void {
     this.#hasNewsForHosts ||= digest !== this.#stateDigest
     this.#stateDigest = digest
     this.announce()
   }
 
-  /** Announces a service as draining until a restart gives it another `Instance.id`. */
+  /**
+   * Announces a service as draining. This lasts until the service restarts and gets a new
+   * `Instance.id`.
+   */
   drain(service: string, instanceId: string): void {
     this.#draining.set(service, instanceId)
     this.#undrained.delete(service)
@@ -190,16 +220,20 @@ export class NodeTags {
     return instance !== undefined && this.#draining.get(name) === instance.id
   }
 
-  /** Like `drain`, but no longer announces the service, so that sticky clients also leave it. */
+  /**
+   * Stops announcing a service's instance altogether. Unlike `drain`, this also moves clients with
+   * sticky sessions to other servers.
+   */
   withdraw(service: string, instanceId: string): void {
     this.#withdrawn.set(service, instanceId)
     this.announce()
   }
 
   /**
-   * Replaces the node's own tags, and writes the tags file. Ignores the tags of pools, because
-   * only services change them.
-   * @throws TagsTooLargeError, or the system's error for the tags file. Then nothing has changed
+   * Replaces the operator's tags, saves them in the tags file and announces them. Tags that the agent
+   * manages itself, such as those of pools, are ignored.
+   * @throws TagsTooLargeError, or the system's error if the tags file can't be written. In both cases,
+   *   nothing has changed.
    */
   async set(tags: Tags): Promise<void> {
     const ofAgent = [
@@ -216,7 +250,10 @@ export class NodeTags {
     await this.#send()
   }
 
-  /** Announces what has changed. That is at once, except in a long series of changes, such as a boot. */
+  /**
+   * Announces any changes to the cluster. This normally happens immediately, but is rate-limited during
+   * a long series of changes, such as at boot.
+   */
   announce(): void {
     const { clock } = this.#deps
     if (this.#timer !== undefined) return
@@ -229,8 +266,9 @@ export class NodeTags {
   }
 
   /**
-   * Gossips changed tags, and also sends them directly to the balancers. Resolves when they are
-   * gossiped, or after a timeout. Gossip continues after the timeout.
+   * Gossips the tags if they changed, and also sends them directly to the load balancers and to other
+   * members that need them quickly. Resolves once they have been gossiped or after a timeout, in which
+   * case gossiping continues in the background.
    */
   async #send(): Promise<void> {
     const tags = this.all()
@@ -253,23 +291,28 @@ export class NodeTags {
     }
   }
 
-  /** Maps each pool to its ready and draining endpoints, as text. The default weight 1 is left out. */
+  /**
+   * Builds the record's `pools` section, which maps each pool to a string that lists its ready and
+   * draining endpoints. The default weight of 1 is omitted.
+   */
   #pools(services = this.#deps.supervisor.services()): Map<string, string> {
     const weights = new Map(
       this.#specs.flatMap(spec => endpointOf(spec) ?? []).map(own => [`${own.pool} ${own.port}`, own]),
     )
     const running = services.flatMap((status): OwnEndpoint[] => {
       const { endpoint, difference, instance } = status
-      // The empty entry of a removed service would make the pool's last server wait for it.
+      // Skip a service that was removed and no longer runs, because its empty pool entry would make the
+      // pool's last server wait for it.
       if (endpoint === undefined || (difference === 'gone' && instance === undefined)) return []
-      // A new weight needs no restart.
+      // Take the weight from the current configuration, because a weight change doesn't restart the
+      // service.
       const { weight } = weights.get(`${endpoint.pool} ${endpoint.port}`) ?? endpoint
       return [{ ...endpoint, weight, state: this.#stateOf(status) }]
     })
     const labeled = this.#containers.map(
       (own): OwnEndpoint => ({ ...own, state: 'ready', isLabeled: true }),
     )
-    // A service with `scale` has its pool also while this host runs no replica.
+    // A service with `scale` announces its pool even while this host runs none of its replicas.
     const configured = this.#specs.flatMap(
       spec => (spec.scale ? spec.pool : endpointOf(spec)?.pool) ?? [],
     )
@@ -283,7 +326,10 @@ export class NodeTags {
     return pools
   }
 
-  /** Returns the pools whose requests should wait for a server with data. It cannot start beside the old one. */
+  /**
+   * Builds the record's `coming` section: the pools whose requests should wait because a server that
+   * owns data is about to start. Such a server can't start until its old instance has stopped.
+   */
   #coming(services: readonly ServiceStatus[]): Map<string, true> {
     const coming = services.filter(status => isComing(status) && this.#stateOf(status) !== 'ready')
     const pools = this.#specs.flatMap(({ pool, ownsData }) =>
@@ -299,7 +345,11 @@ export class NodeTags {
       )
   }
 
-  /** Adds the `pool.*` tags if they say all and fit. Otherwise adds the record's tag, and those only if they leave it most of the room. */
+  /**
+   * Returns `base` with the record added as tags. If the record only contains pools and the `pool.*`
+   * tags fit, those tags are enough. Otherwise, the record's tag is added, and the `pool.*` tags are
+   * only included if they leave most of the free space to the record's tag.
+   */
   #withRecord(base: Tags): Tags {
     const { lines, record } = this.record
     const poolTags = Object.fromEntries([...record.pools].map(([pool, text]) => [poolTag(pool), text]))
@@ -307,7 +357,8 @@ export class NodeTags {
     if (lines.length === record.pools.size && freeBytesIn(withPools) >= 0) return withPools
     const others =
       freeBytesIn(withPools) > 0.6 * Math.max(RESERVED_BYTES, freeBytesIn(base)) ? withPools : base
-    // The length of a long value takes two more bytes.
+    // Subtract 2 bytes, because msgpack needs a longer length prefix for a long value than for an empty
+    // string.
     const value = this.#record.tag(freeBytesIn({ ...others, [RECORD_TAG]: '' }) - 2)
     const tags = { ...others, [RECORD_TAG]: value }
     if (freeBytesIn(tags) >= 0) return tags
@@ -332,7 +383,7 @@ export class NodeTags {
 }
 
 /**
- * Checks that the operator's tags leave room for those of the services.
+ * Asserts that the operator's tags leave enough room for the tags that announce the services.
  * @throws TagsTooLargeError
  */
 export function assertTagsFit(ownTags: Tags, services: readonly ServiceSpec[]): void {
@@ -348,7 +399,11 @@ export function assertTagsFit(ownTags: Tags, services: readonly ServiceSpec[]): 
     )
 }
 
-/** True from the stop of a replaced instance, until its successor is ready or has failed once. */
+/**
+ * Returns true if a service is expected to become ready soon. That is the case from when its old
+ * instance is stopped for replacement, or from its first start, until the new instance is ready or has
+ * failed once.
+ */
 function isComing({ state, difference, failure, wasReady, reason }: ServiceStatus): boolean {
   if (difference !== undefined)
     return difference === 'changed' && (state === 'stopping' || state === 'stopped')

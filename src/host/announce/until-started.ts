@@ -1,9 +1,9 @@
 import type { Supervisor } from '../supervisor/index.ts'
 
 /**
- * Before the node joins, it waits at most this long for its services to become ready. The tags should
- * list the services from the start, because some scripts on balancers read a member's tags only when
- * the member joins.
+ * How long the node waits for its services to become ready before it joins the cluster. Its tags should
+ * list the services from the start, because some scripts on load balancers read a member's tags only
+ * when the member joins.
  */
 const SERVICES_WAIT_MS = 3_000
 

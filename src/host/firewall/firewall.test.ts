@@ -30,7 +30,8 @@ test("a public port of one application does not open another one's port with tha
   const specs = [serviceOf('a', { public_ports: [port] }), serviceOf('b', { port: 5432 })]
   const rules = portRulesOf(specs, new Map(Object.entries({ a: 901, b: 902 })), false)
   expect(rules).toMatchObject({ closed: [port], uids: [901, 902], open: [{ ...port, uid: 901 }] })
-  // Nor can an application close a port by listening beside its owner, also if the agent does not see the owner.
+  // An application also can't get a public port closed by listening on the same port number, even if
+  // the agent doesn't see the owner's socket.
   const sockets = [901, 902].map(uid => ({ ...port, uid }))
   expect([closedAmong(sockets, rules), closedAmong(sockets.slice(1), rules)]).toEqual([[], []])
 })

@@ -1,5 +1,6 @@
 /**
- * firewall: lets only the cluster's hosts connect to the services that Muster runs here. It uses one
- * nft table of its own, which outlives the agent (docs/decisions/0052).
+ * firewall: allows only the cluster's hosts to connect to the services that Muster runs on this host.
+ * It keeps its rules in a separate nftables table, which stays in place when the agent exits
+ * (docs/decisions/0052).
  */
 export { Firewall } from './drivers/firewall.ts'

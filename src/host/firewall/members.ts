@@ -1,19 +1,24 @@
-/** Decides which hosts the firewall lets in. Pure. */
+/** Decides which hosts may connect through the firewall. This file does no I/O. */
 
 export interface KnownMember {
   readonly name: string
   readonly ip: string
-  /** Set if only an earlier agent has seen this member. It is forgotten then, in ms since 1970. */
+  /**
+   * When to forget this member, in milliseconds since the Unix epoch. It is only set if the member was
+   * saved by a previous agent and hasn't been seen since.
+   */
   readonly forgetAtMs?: number | undefined
 }
 
 /**
- * Returns all members, whatever their status. The HAProxy and the services of a failed member run on. The
- * HAProxy of a member that has left ends its requests, and after a reboot it uses its servers before the
- * agent has joined.
+ * Returns the members that may connect through the firewall.
  *
- * The members of an earlier agent stay while they are absent. This node may not have joined yet, and a
- * join tells nothing about failed members.
+ * All current members are included, whatever their status. HAProxy and the services keep running on a
+ * failed member. On a member that has left, HAProxy still finishes its requests, and after a reboot it
+ * connects to its servers before the agent has joined.
+ *
+ * Members that a previous agent saved are kept until their `forgetAtMs`, even if they are absent. This
+ * node may not have joined yet, and joining doesn't tell it about failed members.
  */
 export function membersAfter(
   before: readonly KnownMember[],

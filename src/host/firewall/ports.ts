@@ -1,28 +1,38 @@
-/** Decides which ports of the services are closed. Pure. */
+/** Decides which of the services' ports the firewall blocks. This file does no I/O. */
 import type { HostPort, ServiceSpec } from '../supervisor/index.ts'
 
-/** A port, and the user whose socket it is. */
+/** A port, together with the uid of the user that owns its socket. */
 export interface OwnedPort extends HostPort {
   readonly uid: number
 }
 
 export interface PortRules {
-  /** The ports that are closed, whoever listens on them. */
+  /** The ports that are blocked regardless of who listens on them. */
   readonly closed: readonly HostPort[]
-  /** The users of applications. Each port on which they listen is closed, except those in `open`. */
+  /**
+   * The uids of the applications' users. Every port on which these users listen is blocked, except for
+   * the ports in `open`.
+   */
   readonly uids: readonly number[]
   readonly open: readonly OwnedPort[]
-  /** The ports of the applications' servers. Only their owners can accept a connection there. */
+  /**
+   * The ports of the applications' servers. Only the user that owns such a port can accept connections
+   * on it.
+   */
   readonly reserved: readonly OwnedPort[]
-  /** The reserved ports whose server is ready, so it listens itself. */
+  /**
+   * The reserved ports whose server is ready, and is therefore known to be the process that listens on
+   * the port.
+   */
   readonly readyPorts?: readonly number[]
   readonly hasContainers: boolean
 }
 
 /**
- * Returns the rules for some services. Only an application has its user to itself. Another user, such as
- * `www-data`, may also run programs that Muster does not know.
- * @param uids maps the names of this host's users to their ids
+ * Computes the port rules for the given services. Ports are only blocked by uid for applications,
+ * because only they have a dedicated user. Any other user, such as `www-data`, may also run programs
+ * that Muster doesn't know about.
+ * @param uids maps the names of this host's users to their uids
  */
 export function portRulesOf(
   specs: readonly ServiceSpec[],
@@ -34,7 +44,7 @@ export function portRulesOf(
     const main = port === undefined ? [] : [{ port, protocol: 'tcp' } as const]
     const named = [...main, ...published.map(({ outside: port, protocol }) => ({ port, protocol }))]
     const open = [...public_ports, ...(isAnnounced(spec, feedsTraefik) ? main : [])]
-    // The engine listens for a container, as root.
+    // For a container, Docker listens on the port, and Docker runs as root.
     const uid = application === undefined ? undefined : image === undefined ? uids.get(user) : 0
     const owned = (ports: readonly HostPort[]) =>
       uid === undefined ? [] : ports.map(each => ({ ...each, uid }))
@@ -55,15 +65,16 @@ export function portRulesOf(
 }
 
 /**
- * Returns the sockets of applications whose ports can be closed. An application can listen on another address of
- * a port that is public, or that another program has. That must not close the port.
+ * Returns the applications' sockets whose ports can be blocked. A port is left out if it is public or
+ * another program also uses it, so that an application can't get such a port blocked by listening on it
+ * at a different address.
  */
 export function closedAmong(sockets: readonly OwnedPort[], { uids, open }: PortRules): OwnedPort[] {
   const needed = new Set([...open, ...sockets.filter(({ uid }) => !uids.includes(uid))].map(portText))
   return sockets.filter(socket => !needed.has(portText(socket)))
 }
 
-/** Remembers each port, with its user, for some time after it was last seen. */
+/** Remembers each port and its owner for `keepMs` after the port was last seen. */
 export class RecentPorts {
   readonly #ports = new Map<number, OwnedPort & { readonly untilMs: number }>()
   readonly #keepMs: number
@@ -72,7 +83,10 @@ export class RecentPorts {
     this.#keepMs = keepMs
   }
 
-  /** @returns `seen`, and the earlier ports whose time is not over */
+  /**
+   * Records the ports in `seen`, and returns them together with the earlier ports that haven't expired
+   * yet.
+   */
   renew(seen: readonly OwnedPort[], nowMs: number): OwnedPort[] {
     for (const owned of seen) this.#ports.set(owned.port, { ...owned, untilMs: nowMs + this.#keepMs })
     for (const { port, untilMs } of this.#ports.values()) if (untilMs < nowMs) this.#ports.delete(port)
@@ -80,12 +94,15 @@ export class RecentPorts {
   }
 }
 
-/** Returns a port as `public_ports` spells it. */
+/** Formats a port in the syntax of `public_ports`, such as `6379` or `5353/udp`. */
 export function portText({ port, protocol }: HostPort): string {
   return protocol === 'tcp' ? `${port}` : `${port}/udp`
 }
 
-/** True if other systems send requests to the service's `port`. Muster does not know their addresses. */
+/**
+ * Returns true if the service's `port` is announced to a registry or to Traefik. It then receives
+ * requests from systems whose addresses Muster doesn't know.
+ */
 export function isAnnounced({ register, pool }: ServiceSpec, feedsTraefik: boolean): boolean {
   return register !== undefined || (feedsTraefik && pool !== undefined)
 }

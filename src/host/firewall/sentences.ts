@@ -2,13 +2,21 @@
 import { type AlertTypes, ifKnown, say } from '../../base/tools/index.ts'
 
 export type FirewallAlert =
-  /** The table cannot be loaded, so these ports are open, such as `6379` or `5353/udp`. */
+  /**
+   * The firewall rules can't be loaded, so `ports` are open to everyone. Ports are written like `6379`
+   * or `5353/udp`.
+   */
   | { readonly code: 'ports-open'; readonly problem: string; readonly ports: readonly string[] }
   /** The ports of these services stay open, because other systems send them requests. */
   | { readonly code: 'ports-announced'; readonly services: readonly string[] }
-  /** The table has refused a cloud's metadata service to a process or a build. */
+  /**
+   * The firewall blocked an application's process or build from reaching the cloud metadata service.
+   */
   | { readonly code: 'metadata-refused'; readonly application: string }
-  /** The table has refused these private addresses. `allow` is the present setting. */
+  /**
+   * The firewall blocked connections from these private addresses. `allow` is the current value of
+   * `firewall.allow`.
+   */
   | {
       readonly code: 'ports-refused'
       readonly addresses: readonly string[]
@@ -38,7 +46,7 @@ export const FIREWALL_ALERTS: AlertTypes<FirewallAlert> = {
   },
   'metadata-refused': {
     topic: 'host',
-    severity: 'info', // many libraries only ask to learn where they run
+    severity: 'info', // Many libraries only query it to detect where they run.
     subject: ({ application }) => application,
     summary: ({ application, node }) =>
       say`${node} blocked ${application} from reaching the cloud metadata service`,

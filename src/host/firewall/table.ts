@@ -1,10 +1,16 @@
-/** Generates the commands for nft, and reads its listing. Pure. */
+/**
+ * Generates nftables commands, and parses the output of `nft list`. This file does no I/O. An
+ * *untrusted host* is one that is neither a cluster member nor listed in `firewall.allow`.
+ */
 import { createHash } from 'node:crypto'
 import { METADATA_ADDRESSES } from '../../base/tools/index.ts'
 import { type HostPort, LAYER_GIDS } from '../supervisor/index.ts'
 import type { PortRules } from './ports.ts'
 
-/** Matches the names that Docker and Podman give their bridges. `br-*` would also match an uplink. */
+/**
+ * Matches the names that Docker and Podman give their bridges. A simple `br-*` pattern would be too
+ * broad, because it could also match an uplink interface.
+ */
 const CONTAINER_BRIDGE = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman\d+)$/
 const FAMILIES = [
   {
@@ -15,49 +21,71 @@ const FAMILIES = [
   { ip: 'ip6', type: 'ipv6_addr', neighbours: 'fc00::/7' },
 ] as const
 
-/** Matches if a socket takes the packet. Without it, forged packets to all ports could fill `heard`. */
+/**
+ * An nftables expression that matches if a local socket will receive the packet. Without this
+ * condition, forged packets to unused ports could fill the `heard` set.
+ */
 const HAS_SOCKET = 'socket transparent 0'
 
 /**
- * Leaves out DNS queries, and the ports that Linux gives to clients. `heard` outlives a socket. So an application
- * could get a datagram at each of these ports, and stop the requests of the next program that has the port.
+ * An nftables expression that matches outgoing UDP packets that may be responses. It excludes DNS
+ * queries and Linux's ephemeral ports.
+ *
+ * Entries in the `heard` set outlive their socket. Without the exclusion, an application could receive
+ * a datagram on every ephemeral port, and so block the requests of the next program that uses one of
+ * those ports.
  */
 const MAY_BE_ANSWER = 'udp sport < 32768 udp dport != 53'
 
 /**
- * The sets that the kernel fills. Each exists for both families, and its key begins with an address.
- * An application can fill them. So a full set must only let more packets pass, and never fewer.
+ * The dynamic sets that the kernel fills. Each set exists for both IPv4 and IPv6, and its key starts
+ * with an IP address. Because an application is able to fill these sets, a full set must never cause
+ * more packets to be blocked, only fewer.
  */
 const SETS = {
-  /** The private addresses that were refused. */
+  /** The private addresses whose connections were blocked. */
   refused: { key: '', size: 16, timeout: '10m' },
-  /** The local TCP addresses at which an application has tried to answer a stranger. */
+  /**
+   * The local TCP addresses and ports from which an application tried to respond to an untrusted host.
+   */
   learned: { key: ' . inet_service', size: 16_384, timeout: '10s' },
-  /** The strangers to whom a local UDP port has spoken first, such as DNS servers. */
+  /** The untrusted hosts, such as DNS servers, that a local UDP port contacted first. */
   asked: { key: ' . inet_service', size: 16_384, timeout: '3m' },
-  /** The strangers who have spoken first to a local UDP port. */
+  /** The untrusted hosts that contacted a local UDP port first. */
   heard: { key: ' . inet_service', size: 16_384, timeout: '30s' },
 }
 
-/** The local UDP ports that have spoken first while `asked` was full. It has room for all ports, and for expired entries. */
+/**
+ * Declares the set of local UDP ports that contacted an untrusted host while the `asked` set was full.
+ * It is large enough for every port, plus entries that have expired.
+ */
 const CLIENTS = `set clients { type inet_service; size 131072; flags dynamic, timeout; timeout ${SETS.asked.timeout}; }`
 
-/** Returns the family and the name of an agent's table. Several agents can share a network. */
+/**
+ * Returns the address family and name of an agent's nftables table. The name depends on `stateDir`,
+ * because several agents can share a network namespace.
+ */
 export function tableOf(stateDir: string): string {
   return `inet muster_ports_${digestOf(stateDir)}`
 }
 
-/** Returns nft's commands that delete the table, if there is one. */
+/**
+ * Returns the nftables commands that delete the table. They also succeed if the table doesn't exist.
+ */
 export function noTableText(table: string): string {
   return `add table ${table}\ndelete table ${table}\n`
 }
 
-/** The set of the users to whom the metadata service was refused. A counter of the same name shows new refusals. */
+/**
+ * The name of the nftables set of uids that were blocked from reaching the cloud metadata service. A
+ * counter with the same name counts the blocked attempts.
+ */
 export const METADATA_SET = 'metadata_refused'
 
 /**
- * Returns nft's commands that leave only the rules for a cloud's metadata service. They refuse TCP to the processes
- * and builds of applications. Google has its DNS server at the same address.
+ * Returns the nftables commands that replace all rules with those for the cloud metadata service. These
+ * rules reject TCP connections to it from the processes and builds of applications. DNS stays allowed,
+ * because Google Cloud runs its DNS server at the same address.
  */
 export function metadataText(table: string): string {
   const isClosed = `meta skgid ${LAYER_GIDS.firstWithoutMetadata}-${LAYER_GIDS.last} tcp dport != 53`
@@ -80,7 +108,10 @@ table ${table} {
 `
 }
 
-/** Returns a text that changes with each refusal of the metadata service. It is empty before the first. */
+/**
+ * Extracts the counters of blocked connections to the metadata service from the output of `nft list`.
+ * The result changes with every blocked attempt, and is an empty string before the first.
+ */
 export function metadataCountIn(listing: string): string {
   return (
     listing.match(new RegExp(`(?<=counter ${METADATA_SET} \\{\\s+packets )[1-9]\\d*`, 'g'))?.join() ??
@@ -89,18 +120,25 @@ export function metadataCountIn(listing: string): string {
 }
 
 /**
- * Returns nft's commands that replace the rules in one step. Decision 52 explains them.
- * - `first` closes the known ports. It runs before Docker's DNAT, which has the priority -100. So a published
- *   port is a port of this host. `fib daddr oifname` finds packets that a neighbour routes to a container.
- * - The kernel knows the owner only of a packet that leaves. So `answer` stops an application's first answer to
- *   a stranger, and `incoming` then refuses that TCP port, unless it is public. Otherwise a flood would bring SYN cookies, which have no owner.
- *   An answer closes no UDP port, because any user can send from a port that another one has.
- * - A SYN cookie has no owner. `owner` lets it pass only for a ready server, because a thief can cause cookies, too.
- * - Only a handshake is refused, so open connections stay. A fragment that is too short for the flags counts as a SYN.
- * - `asked` and `heard` do the work of conntrack for UDP, and outlive a change of the rules. Conntrack is used
- *   only with containers, where Docker has switched it on.
- * - A reset lets a new balancer try again at once. After a drop, it would wait for a second.
- * @param allowed the addresses and networks that are no strangers
+ * Returns the nftables commands that replace all rules atomically. Decision 52 explains the design.
+ * - The `first` chain blocks the known ports. It runs before Docker's DNAT (priority -100), so a
+ *   published port still looks like a port of this host. `fib daddr oifname` matches packets that a
+ *   neighboring host routes directly to a container.
+ * - The kernel only knows which user owns a packet when the packet is outgoing. The `answer` chain
+ *   therefore stops an application's first response to an untrusted host, and `incoming` then rejects
+ *   connections to that TCP port unless it is public. Otherwise, a flood would trigger SYN cookies,
+ *   which have no owner.
+ * - A response never causes a UDP port to be blocked, because any user can send from a port that
+ *   another user has bound.
+ * - Since a SYN cookie has no owner, the `owner` chain only lets it through if the port's server is
+ *   ready. A process that hijacked the port could trigger SYN cookies too.
+ * - Only handshakes are rejected, so established connections stay open. A fragment that is too short to
+ *   contain the TCP flags counts as a SYN.
+ * - The `asked` and `heard` sets replace conntrack for UDP, and survive a change of the rules.
+ *   Conntrack is only used with containers, because Docker has already enabled it then.
+ * - Connections are reset rather than dropped, so that a new load balancer can retry immediately
+ *   instead of waiting for a second.
+ * @param allowed the trusted addresses and networks
  * @param interfaces the names of this host's network interfaces
  */
 export function tableText(
@@ -180,22 +218,33 @@ ${forFamilies(({ ip }) => `flush set ${table} refused_${ip}`)}
 `
 }
 
-/** The arguments with which nft lists the rules. For `list table` and `list chain`, it reads all sets, which can take seconds. */
+/**
+ * The arguments that make `nft` list the rules. `list table` and `list chain` are avoided because they
+ * read the contents of every set, which can take seconds.
+ */
 export const LIST_RULES = ['--terse', 'list ruleset inet']
 
-/** Returns the sets that may have refused addresses, by the counters in a listing of the rules. */
+/**
+ * Returns the names of the sets that may contain blocked addresses, judging by the packet counters in
+ * the output of `nft list ruleset`.
+ */
 export function refusedSetsIn(listing: string): string[] {
   return [...new Set(listing.match(/(?<=counter packets [1-9]\d* bytes \d+ update @)refused_ip6?/g))]
 }
 
 /**
- * Returns a command that marks the table with the digest of its text. A listing with this mark shows that
- * nobody has emptied the table, or has loaded an old copy from `/etc/nftables.conf`.
+ * Returns an nftables command that marks the table with a digest of `text`, the commands that created
+ * it. If the mark is still there later, nobody has flushed the table or loaded an old copy from
+ * `/etc/nftables.conf`.
  */
 export function markText(table: string, text: string): string {
   return `add rule ${table} metadata return comment "${digestOf(text)}"\n`
 }
 
+/**
+ * Returns true if the output of `nft list ruleset` contains the mark that `markText` creates for
+ * `text`.
+ */
 export function hasMark(listing: string, text: string): boolean {
   return listing.includes(`comment "${digestOf(text)}"`)
 }
@@ -209,7 +258,10 @@ function forFamilies(lineOf: (family: (typeof FAMILIES)[number]) => string): str
   return FAMILIES.map(lineOf).join('\n    ')
 }
 
-/** A template tag that writes each list as a set. nft has no empty set, so such a rule is left out. */
+/**
+ * A template tag for an nftables rule that formats each array as a set. It returns an empty string if
+ * any value is empty, because nftables doesn't allow empty sets.
+ */
 function rule(
   parts: TemplateStringsArray,
   ...lists: readonly (string | readonly (string | number)[])[]

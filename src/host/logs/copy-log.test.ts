@@ -5,7 +5,10 @@ import { type CopyAttempt, copyLog } from './copy-log.ts'
 import { MemoryLog } from './memory-log.ts'
 import type { LogSink } from './sink.ts'
 
-/** Starts a copy into a sink that runs `before` in each write. */
+/**
+ * Starts copying a log to a fake sink. The sink calls `before` at the start of each write, so that a
+ * test can make the write fail or hang.
+ */
 function startCopy(before: (signal: AbortSignal) => unknown) {
   const [clock, source, stop] = [new VirtualClock(), new MemoryLog(), new AbortController()]
   const written: string[] = []

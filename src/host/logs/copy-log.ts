@@ -12,11 +12,11 @@ import type { LogLine, LogSink, LogSource, Rejected, SourcePage } from './sink.t
 export interface LogCopy<Line extends LogLine = LogLine> {
   readonly source: LogSource<Line>
   readonly sink: LogSink<Line>
-  /** The position at which the copy begins, as `LogSource.read` takes it. */
+  /** The position after which copying starts, in the format that `LogSource.read` accepts. */
   readonly after: string
   /**
-   * Saves the position for the next agent. Called after the sink has confirmed all lines before that
-   * position. It must not reject.
+   * Saves the position, so that copying can resume there after a restart of the agent. It is called
+   * once the sink has confirmed all lines before that position, and must not reject.
    */
   readonly savePosition?: (position: string) => Promise<void>
   /** Called after each attempt to copy a page, even if the page was empty. */
@@ -28,8 +28,8 @@ export interface LogCopy<Line extends LogLine = LogLine> {
   /** The timeout of one write. Default: 10 s. */
   readonly writeMsMax?: number
   /**
-   * After the signal `stop`, `copyLog` still copies the remaining lines until `timeUp` aborts. Without
-   * `timeUp`, it copies them for one second.
+   * Aborts when the grace period after the `stop` signal is over. Until then, `copyLog` keeps copying
+   * the remaining lines. Without this signal, the grace period is one second.
    */
   readonly timeUp?: AbortSignal
 }
@@ -42,13 +42,16 @@ const POLL_MS = 250
 const RETRY = { minMs: 500, maxMs: 5_000 }
 const WRITE_MS_MAX = 10_000
 const LAST_LINES_MS = 1_000
-/** After the stop, a failing sink is tried this many times, which takes two seconds. */
+/**
+ * How many times a failing sink is tried after the `stop` signal. These attempts take about two
+ * seconds.
+ */
 const LAST_ATTEMPTS = 8
 
 /**
- * Follows a log into a sink: reads a page, writes it, saves the position. After a failure the same page
- * is sent again, and the later lines stay in the log. Never rejects.
- * @param stop ends the copy. The remaining lines still get some time, see `timeUp`
+ * Continuously copies a log to a sink by reading a page, writing it and saving the position. After a
+ * failure, the same page is sent again while later lines wait in the log. Never rejects.
+ * @param stop stops the copying, after a grace period for the remaining lines (see `timeUp`)
  */
 export async function copyLog<Line extends LogLine>(
   copy: LogCopy<Line>,
@@ -63,7 +66,7 @@ export async function copyLog<Line extends LogLine>(
     const outcome = await copier.copyPage()
     if (isLast && (outcome === 'done' || (outcome === 'failed' && --lastAttempts === 0))) return
     const retryMs = isLast ? POLL_MS : retryMsAfter(copier.failures, copy.random)
-    // Also a pause of 0 lets the agent do other work.
+    // Sleep even if the pause is 0 ms, so that the agent can do other work in between.
     const pauseMs = { more: 0, done: POLL_MS, failed: retryMs }[outcome]
     await sleep(clock, pauseMs, isLast ? deadline.over : stop).catch(() => undefined)
   }
@@ -79,7 +82,7 @@ class PageCopier<Line extends LogLine> {
   readonly #copy: LogCopy<Line>
   readonly #deadline: Deadline
   #position: string
-  /** The page that the sink has not confirmed. */
+  /** The page that has been read, but that the sink hasn't confirmed yet. */
   #page: SourcePage<Line> | undefined
 
   constructor(copy: LogCopy<Line>, deadline: Deadline) {
@@ -94,7 +97,7 @@ class PageCopier<Line extends LogLine> {
       const { lines, next, more } = (this.#page ??= await source.read(this.#position))
       const rejected =
         lines.length > 0 ? await this.#deadline.limit(signal => sink.write(lines, signal)) : undefined
-      const wasRepeated = this.failures > 0 // then `more` is out of date
+      const wasRepeated = this.failures > 0 // After a retry, the page's `more` flag is out of date.
       this.#page = undefined
       this.failures = 0
       onAttempt({ count: lines.length, rejected: rejected ?? undefined })
@@ -111,7 +114,7 @@ class PageCopier<Line extends LogLine> {
 
 type TimeLimits = Pick<LogCopy, 'writeMsMax' | 'timeUp'>
 
-/** Limits the time of each write, and the time of all writes after the stop. */
+/** Enforces the timeout of each write, and the grace period for all writes after the `stop` signal. */
 class Deadline implements Disposable {
   readonly #over = new AbortController()
   readonly over = this.#over.signal
@@ -132,7 +135,7 @@ class Deadline implements Disposable {
 
   /**
    * Runs a write, and aborts the write's signal after a timeout. A write may ignore that signal, for
-   * example on a hanging disk. This call still rejects when the time after `stop` is over.
+   * example if the disk hangs. Even then, this call rejects once the grace period after `stop` is over.
    */
   async limit<T>(write: (signal: AbortSignal) => Promise<T>): Promise<T> {
     this.over.throwIfAborted()

@@ -1,6 +1,6 @@
 import type { LogRecord, RequestFields } from './record.ts'
 
-/** The names of syslog's severities, by their number. */
+/** The names of the syslog severities, indexed by number. */
 const LEVELS = ['emergency', 'alert', 'critical', 'error', 'warning', 'notice', 'info', 'debug']
 
 /**

@@ -8,7 +8,7 @@ const keyword = { type: 'keyword', ignore_above: 1_024 }
 const long = { type: 'long' }
 const fields = (properties: object) => ({ properties })
 
-/** The mapping has each field of `toEcs`. */
+/** The index mapping. It covers every field that `toEcs` produces. */
 const MAPPINGS = {
   dynamic: false,
   properties: {
@@ -42,9 +42,9 @@ const MAPPINGS = {
 }
 
 /**
- * Returns the name of the index for a line. The date in it is the line's own date, in UTC. So a line
- * that is sent twice goes to the same index, where its `_id` prevents a duplicate.
- * @param index the setting, such as `muster-%Y.%m.%d`
+ * Returns the name of the index for a line written at `atMs`. The name uses the line's own date in UTC,
+ * so that a line that is sent twice goes to the same index, where its `_id` prevents a duplicate.
+ * @param index the `index` setting, such as `muster-%Y.%m.%d`
  */
 export function indexAt(index: string, atMs: number): string {
   const [year = '', month = '', day = ''] = new Date(atMs).toISOString().split(/[-T]/)
@@ -52,9 +52,9 @@ export function indexAt(index: string, atMs: number): string {
 }
 
 /**
- * Returns the index template for the setting `index`. It has the lowest priority, so any other template
- * wins. In its pattern, `%Y` becomes `2*` and not `*`, because `logs-*` would also match the indices of
- * other programs.
+ * Returns the index template for the `index` setting. It has the lowest priority, so that any other
+ * template takes precedence. In its pattern, `%Y` becomes `2*` rather than `*`, because a pattern like
+ * `logs-*` would also match the indices of other programs.
  */
 export function indexTemplate(index: string) {
   const pattern = index.replaceAll('%Y', '2*').replaceAll(/%[md]/g, '*')

@@ -1,12 +1,14 @@
 /**
- * logs: keeps the output of services in files of limited size, reads it, and ships it to sinks (docs/decisions/0036).
+ * logs: stores the output of services in size-limited files, reads those files, and ships them to log
+ * sinks (docs/decisions/0036).
  *
- * `LogTail` follows the file that a service writes, and `readLogs` reads it page by page. `Shipper` copies these
- * files into sinks, and saves a position when a sink has confirmed. So a restart of the agent or of a sink loses no
- * line, and a service never waits. If lines were deleted before a sink had them, the sink gets a record that says so.
+ * `LogTail` follows the file that a service writes to, and `readLogs` reads it page by page. `Shipper`
+ * copies these files to the sinks, and saves its position only after a sink has confirmed the lines. As
+ * a result, no line is lost when the agent or a sink restarts, and a service never has to wait. If
+ * lines were deleted before they were shipped, the sink receives a record that reports the gap.
  */
 
-/** Loads the code of shipping. A host without a sink never needs it. */
+/** Loads the log shipping code on demand, because a host without a log sink never needs it. */
 export const loadShipper = async () => (await import('./shipping/drivers/shipper.ts')).Shipper
 
 export { type CopyAttempt, copyLog } from './copy-log.ts'

@@ -4,13 +4,13 @@ export const LINE_BYTES_MAX = 16_384
 const LF = 0x0a
 
 export interface OutputLine {
-  /** The line without its end, which is LF or CRLF. Invalid UTF-8 is replaced by U+FFFD. */
+  /** The line without its LF or CRLF ending. Invalid UTF-8 is replaced by U+FFFD. */
   readonly text: string
-  /** Length in the file, with the line end. */
+  /** The line's length in the file, including the line ending. */
   readonly bytes: number
 }
 
-/** Splits bytes that arrive in pieces into lines. */
+/** Splits a stream of byte chunks into lines. */
 export class LineSplitter {
   #pending: Buffer = Buffer.alloc(0)
 
@@ -41,7 +41,10 @@ export class LineSplitter {
   }
 }
 
-/** Returns all lines except an unfinished last one. */
+/**
+ * Splits `bytes` into lines, leaving out an unfinished last line. Lines longer than `LINE_BYTES_MAX`
+ * are split into several lines.
+ */
 export function splitLines(bytes: Buffer): OutputLine[] {
   const lines: OutputLine[] = []
   let rest = bytes
@@ -57,7 +60,7 @@ export function splitLines(bytes: Buffer): OutputLine[] {
   return lines
 }
 
-/** Returns the first index of the character that contains `bytes[index]`. */
+/** Returns the index of the first byte of the UTF-8 character that contains `bytes[index]`. */
 function characterStart(bytes: Buffer, index: number): number {
   // A UTF-8 character has up to four bytes. All except the first have the form 10xxxxxx.
   for (let back = 0; back < 4; back++)

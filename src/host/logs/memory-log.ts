@@ -11,7 +11,10 @@ export class MemoryLog implements LogSource {
   #begin = 0
   #characters = 0
 
-  /** @returns false if the line is dropped, because more than 1 MiB is waiting */
+  /**
+   * Appends a line to the log.
+   * @returns false if the line was dropped because more than 1 MiB is already waiting to be read
+   */
   add(line: LogLine): boolean {
     if (this.#characters > CHARACTERS_MAX) return false
     this.#lines.push(line)
@@ -24,7 +27,8 @@ export class MemoryLog implements LogSource {
     const passed = this.#lines.splice(0, Number(after) - this.#begin)
     this.#begin += passed.length
     for (const { text } of passed) this.#characters -= text.length + 1
-    // With `more`, the reader comes back at once, and so makes room. A slow trickle is not worth that.
+    // `more` makes the reader call again immediately, which frees the lines that it has read. That is
+    // only worthwhile if the buffer is filling up.
     const more = this.#characters > CHARACTERS_MAX / 16
     return { lines: [...this.#lines], next: String(end), more }
   }

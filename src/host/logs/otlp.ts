@@ -1,4 +1,7 @@
-/** Records as OpenTelemetry's `ExportLogsServiceRequest` in JSON, with the names of its semantic conventions. */
+/**
+ * Converts log records to the JSON form of OpenTelemetry's `ExportLogsServiceRequest`. Attribute names
+ * follow OpenTelemetry's semantic conventions.
+ */
 import { groupBy } from '../../base/tools/index.ts'
 import type { LogRecord, RequestFields } from './record.ts'
 
@@ -23,9 +26,8 @@ export function toOtlp(records: readonly LogRecord[]) {
 }
 
 /**
- * Returns a `service.instance.id` that is unique for each log. Loki creates one stream per id, and
- * refuses lines that are much older than the newest line of their stream. So logs must not share a
- * stream.
+ * Returns a `service.instance.id` that is unique to each log. Logs must not share an ID, because Loki
+ * creates one stream per ID and rejects lines that are much older than the newest line in their stream.
  */
 function instanceId({ host, dataset, service, instance }: LogRecord): string {
   return `${host}/${instance ?? (dataset === 'service' ? service : dataset)}`
@@ -44,7 +46,7 @@ function resourceLogs(records: readonly LogRecord[]) {
   }
 }
 
-/** Converts a record to OTLP. The severity of a service's line is not known, so its record has none. */
+/** Converts a record to OTLP. Lines that a service wrote get no severity, because it is unknown. */
 function logRecord(record: LogRecord) {
   const [severityNumber, severityText] = SEVERITIES[record.severity ?? -1] ?? []
   const timeUnixNano = `${Math.max(1, Math.floor(record.atMs))}000000`
@@ -82,7 +84,7 @@ function requestAttributes(request: RequestFields): Attributes {
   }
 }
 
-/** Converts attributes to OTLP, which writes integers of 64 bits as text. */
+/** Converts attributes to OTLP, which encodes 64-bit integers as strings. */
 function toAttributes(attributes: Attributes) {
   const list = []
   for (const key in attributes) {

@@ -1,11 +1,14 @@
-/** The client's side of RELP, rsyslog's protocol with confirmations. It does no I/O. */
+/** The client side of RELP, rsyslog's protocol for acknowledged delivery. This file does no I/O. */
 import { quote, quoteLine } from '../../base/tools/index.ts'
 
 const OFFERS = 'relp_version=0\nrelp_software=muster\ncommands=syslog'
-/** The most messages that can be on their way without a response. */
+/** The maximum number of messages that may be in flight without an acknowledgment. */
 const WINDOW = 1_024
 const RESPONSE_BYTES_MAX = 4_096
-/** The number, the command and the length of the data. Without data, a newline follows at once. */
+/**
+ * Matches a RELP frame header: the transaction number, the command and the data length. If there is no
+ * data, a newline follows immediately.
+ */
 const HEADER = /(\d{1,9}) ([a-z]{1,32}) (\d{1,9})(?: |(?=\n))/y
 const HEADER_LENGTH_MAX = 53
 /**
@@ -15,8 +18,8 @@ const HEADER_LENGTH_MAX = 53
 const NUMBER_MAX = 900_000_000
 
 /**
- * The server has broken the protocol, or has refused a message. The error message has no subject, as in
- * "has closed the connection". The caller puts the server's address before it.
+ * Thrown when the server violates the protocol or rejects a message. The error message has no subject,
+ * as in "closed the connection", because the caller prefixes it with the server's address.
  */
 export class RelpError extends Error {}
 
@@ -30,7 +33,7 @@ export class RelpSession {
    */
   #rest = ''
 
-  /** True if the server has confirmed all that it was given. */
+  /** True if the server has acknowledged every message passed to this session. */
   get isConfirmed(): boolean {
     return this.#unanswered.size === 0 && this.#sent === this.#waiting.length
   }
@@ -44,14 +47,22 @@ export class RelpSession {
     return this.#frame('open', OFFERS)
   }
 
-  /** Frames messages. Call it only while `isConfirmed`. @returns the text to send now */
+  /**
+   * Queues messages for sending. It may only be called while `isConfirmed` is true.
+   * @returns the frames to write to the socket now
+   */
   send(messages: readonly string[]): string {
     this.#waiting = messages
     this.#sent = 0
     return this.#fillWindow()
   }
 
-  /** Reads responses. @returns the text to send now. @throws RelpError. Then the session is over */
+  /**
+   * Processes bytes received from the server.
+   * @returns the frames to write to the socket now
+   * @throws RelpError if the response is invalid or reports an error. The session can't be used
+   *   afterwards
+   */
   receive(bytes: Buffer): string {
     const text = this.#rest + bytes.toString('latin1')
     let start = 0
@@ -60,7 +71,7 @@ export class RelpSession {
     return this.#fillWindow()
   }
 
-  /** @returns the text to send */
+  /** Returns the frame that closes the session. */
   close(): string {
     return `${++this.#number} close 0\n`
   }

@@ -1,4 +1,4 @@
-/** The setting `log.ship`. It has one key for each sink. */
+/** The schema of the `log.ship` setting, which has one key for each sink. */
 import * as z from 'zod'
 import { conflict, line, path, secret, section, settings } from '../../base/tools/schema.ts'
 import { login, missingHalves, tlsFiles, tokenFile } from '../../base/outbound/schema.ts'
@@ -11,7 +11,9 @@ const url = line
     'must not contain a password; use user and password_file',
   )
 
-/** Returns the schema of a sink: a URL, or a map with `url` and more settings. */
+/**
+ * Returns the schema of a sink, which is either a URL, or a map with `url` and the settings in `more`.
+ */
 function sink<T extends z.ZodRawShape>(more: T) {
   const map = settings({ url: url.describe('The URL to send the log lines to.'), ...more })
   return z
@@ -31,7 +33,7 @@ const headerName = line
   .regex(/^[\w-]{1,100}$/, 'a header name can only contain letters, digits, hyphens and underscores')
   .refine(name => !/^(content-|transfer-encoding$)/i.test(name), 'is a header that Muster sets itself')
 
-/** Returns the schema of a sink that uses HTTP, with a login and TLS. */
+/** Returns the schema of an HTTP sink, including its authentication and TLS settings. */
 function httpSink<T extends z.ZodRawShape>(more: T) {
   const map = settings({
     url: httpUrl.describe('The URL to send the log lines to.'),

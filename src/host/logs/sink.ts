@@ -1,18 +1,21 @@
-/** A line on its way from a log to a sink. */
+/** A log line that is being copied to a sink. */
 export interface LogLine {
-  /** Unix time. */
+  /** When the line was written, in milliseconds since the Unix epoch. */
   readonly atMs: number
   readonly text: string
-  /** The severity of syslog (RFC 5424): 3 is an error, 7 is for debugging. Absent: 6, information. */
+  /**
+   * The syslog severity (RFC 5424), such as 3 for an error or 7 for debugging. Defaults to 6
+   * (informational).
+   */
   readonly severity?: number
 }
 
 /**
- * A place that gets copies of log lines. A sink only sends: `copyLog` remembers the position, sets
- * the time limit and tries again. So a new sink is one file in `drivers/sinks/`.
+ * A destination for log lines. A sink only has to send them, because `copyLog` tracks the position,
+ * enforces timeouts and retries. Adding a sink therefore takes just one file in `drivers/sinks/`.
  */
 export interface LogSink<Line extends LogLine = LogLine> {
-  /** The target, as the settings name it: `syslog`, or a path. */
+  /** The destination as it appears in the settings, such as `syslog`, a URL or a path. */
   readonly name: string
   /**
    * Sends lines, and resolves when the target has received all of them.
@@ -22,7 +25,7 @@ export interface LogSink<Line extends LogLine = LogLine> {
    *   The error message is a sentence fragment that quotes the target's error
    */
   write(lines: readonly Line[], signal: AbortSignal): Promise<Rejected | void>
-  /** Closes its connection. No `write` follows. */
+  /** Closes the sink's connection. `write` is never called afterwards. */
   close?(): void
 }
 
@@ -44,6 +47,6 @@ export interface LogSource<Line extends LogLine = LogLine> {
 export interface SourcePage<Line extends LogLine = LogLine> {
   readonly lines: readonly Line[]
   readonly next: string
-  /** True if there are more lines now. */
+  /** True if more lines are already available after this page. */
   readonly more: boolean
 }

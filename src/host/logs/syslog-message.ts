@@ -1,10 +1,10 @@
-/** Makes syslog messages, for the host's syslog and for a server. */
+/** Formats syslog messages, both for the host's syslog and for a remote server. */
 import type { LogRecord } from './record.ts'
 import type { LogLine } from './sink.ts'
 
 const INFORMATION = 6
 const LOCAL0 = 16
-/** The maximum size of a message. By default, rsyslog cuts a message at 8,096 bytes. */
+/** The maximum size of a message. By default, rsyslog truncates messages at 8,096 bytes. */
 const MESSAGE_BYTES_MAX = 8_000
 /**
  * The bytes reserved in each message for `FIELDS_NAME`, ` part="100/100"`, and the punctuation around
@@ -12,8 +12,8 @@ const MESSAGE_BYTES_MAX = 8_000
  */
 const FRAME_BYTES = 40
 /**
- * The size limits of one structured data field, and of the id. They leave more than 1,000 bytes of each
- * message for the text.
+ * The size limits of one structured data field and of the record's ID. With these limits, more than
+ * 1,000 bytes of each message remain for the text.
  */
 const FIELD_BYTES_MAX = 256
 const ID_BYTES_MAX = 512
@@ -23,20 +23,23 @@ const ID_BYTES_MAX = 512
  */
 const FIELDS_NAME = 'muster@32473'
 /**
- * A control character counts as this many bytes, because rsyslog expands it: a tab becomes `#011`.
- * rsyslog would truncate a message that becomes too long by that.
+ * The number of bytes to count for a control character, because rsyslog expands it (a tab becomes
+ * `#011`) and would truncate a message that becomes too long as a result.
  */
 const ESCAPE_BYTES = 4
 
-/** @param facility 0 to 23 */
+/**
+ * Returns the priority prefix of a syslog message, such as `<134>`.
+ * @param facility the syslog facility, from 0 to 23
+ */
 export function priorityOf(facility: number, { severity = INFORMATION }: LogLine): string {
   return `<${8 * facility + severity}>`
 }
 
 /**
- * Splits a text into pieces of at most `bytesMax`, never inside a character. Tabs and newlines stay, so
- * a stack trace keeps its form. Other control characters are escaped as `#000` to `#177`, as in rsyslog,
- * because many servers end a message at a NUL.
+ * Splits a string into pieces of at most `bytesMax` bytes, without splitting a character. Tabs and
+ * newlines are preserved, so that a stack trace keeps its layout. Other control characters are escaped
+ * as `#000` to `#177`, as in rsyslog, because many servers treat a NUL as the end of the message.
  */
 export function piecesOf(text: string, bytesMax: number): string[] {
   const safe = text.replace(/[^\t\n -~\x80-\uffff]/g, escapeControl)
@@ -46,7 +49,8 @@ export function piecesOf(text: string, bytesMax: number): string[] {
   for (const character of safe) {
     const size = bytesOf(character.codePointAt(0) ?? 0)
     if (bytes + size > bytesMax) {
-      pieces.push(safe.slice(start, end).replace(/\n$/, escapeControl)) // a server drops a last newline
+      // Escape a trailing newline, because the server would drop it.
+      pieces.push(safe.slice(start, end).replace(/\n$/, escapeControl))
       start = end
       bytes = 0
     }
@@ -79,8 +83,8 @@ export function toSyslogMessages(records: readonly LogRecord[]): string[] {
 }
 
 /**
- * True if two records have the same header, which is usual in a burst. The header is then reused,
- * because building it again doubled the time per message.
+ * Returns true if two records have the same header, which is common in a burst of lines. The header can
+ * then be reused, which matters because rebuilding it doubled the time per message.
  */
 function hasSameHeader(a: LogRecord, b: LogRecord | undefined): boolean {
   const isSameLog = a.host === b?.host && a.dataset === b.dataset && a.service === b.service

@@ -14,7 +14,7 @@ const SCHEMES = new Map([
   ['tls', { port: 6514, usesRelp: false, usesTls: true }],
 ])
 
-/** Parses the URL of `log.ship.syslog`. @returns undefined if the URL is invalid */
+/** Parses the URL in `log.ship.syslog`. Returns undefined if the URL is invalid. */
 export function parseSyslogUrl(url: string): SyslogServer | undefined {
   const [, name = '', authority = ''] = /^([a-z+]+):\/\/([^/?#]+)\/?$/.exec(url) ?? []
   const scheme = SCHEMES.get(name)
@@ -23,9 +23,9 @@ export function parseSyslogUrl(url: string): SyslogServer | undefined {
 }
 
 /**
- * Checks the setting `log.ship.syslog`. All its keys except `url` are TLS settings.
- * @returns an error text such as "cannot use udp://…", or undefined if the setting is valid. The caller
- *   puts the setting's name before the text
+ * Validates the `log.ship.syslog` setting. All of its keys except `url` are TLS settings.
+ * @returns an error message such as "cannot use udp://…", which the caller prefixes with the setting's
+ *   name, or undefined if the setting is valid
  */
 export function syslogProblem({ url, ...tls }: { readonly url: string }): string | undefined {
   if (url.startsWith('udp://'))

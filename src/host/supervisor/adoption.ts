@@ -1,11 +1,11 @@
-/** Decides what a supervisor does with the instances that an earlier agent has recorded. */
+/** Decides what a supervisor does with the instances that the previous agent recorded. */
 import { serviceOf } from '../logs/index.ts'
 import { type Owner, placeholderSpec, replicaNumber, type ServiceSpec } from './spec.ts'
 
 /**
- * Returns the keys of the saved process records that belong to `owner`. A damaged record does not name
- * its owner. Such a record is included if its service is in `configured`.
- * @param records maps the key of each record to its owner
+ * Returns the keys of the saved process records that belong to `owner`. A damaged record has no known
+ * owner, so it is included if its service is in `configured`.
+ * @param records maps the key of each record to its owner, or to undefined if the record is damaged
  */
 export function recordedKeysOf(
   owner: Owner,
@@ -22,9 +22,10 @@ export function recordedKeysOf(
 }
 
 /**
- * Returns the instances that the supervisor must add, by their keys. A recorded service that is no
- * longer wanted is adopted too, so that the supervisor can stop it.
- * @param isManaged tells whether the supervisor already has an instance of this name
+ * Returns the instances that the supervisor still has to add, as a map from instance key to spec. It
+ * includes recorded services that are no longer wanted, so that the supervisor can adopt and then stop
+ * them.
+ * @param isManaged returns true if the supervisor already has an instance with this name
  */
 export function missingInstances(
   wanted: readonly ServiceSpec[],
@@ -42,8 +43,8 @@ export function missingInstances(
 }
 
 /**
- * Returns the specification for an adopted instance that runs with outdated settings. Its `stop`,
- * `register` and `public_ports` settings are taken from the wanted specification.
+ * Returns the spec for an adopted instance that is running with outdated settings. Its `stop`,
+ * `register`, `public_ports` and `secrets` are taken from the wanted spec, if there is one.
  */
 export function adoptedSpecOf(outdated: ServiceSpec, wanted: ServiceSpec | undefined): ServiceSpec {
   const { stop, register, public_ports, secrets, replicaOf } = wanted ?? outdated

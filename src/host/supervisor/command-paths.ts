@@ -1,19 +1,20 @@
 /**
- * Finds the file paths in a command. They are checked, so that root never runs a file that a service can
- * change.
+ * Finds the file paths in a command. Callers check these paths, so that root never runs a file that a
+ * service can modify.
  */
 import { dirname } from 'node:path'
 
 type Command = string | readonly string[] | undefined
 
 /**
- * Matches simple file commands such as `chown` or `mkdir`, which never execute the files that they name.
+ * Matches simple file commands such as `chown` or `mkdir`, which never execute the files in their
+ * arguments.
  */
 const ONLY_FILES = /^(\/usr)?(\/bin\/)?(chgrp|chmod|chown|install|mkdir|rm|touch) [^;&|`$<>()]*$/
 
 /**
- * Returns the paths that a step with `as_root` depends on. These paths must not be writable for the
- * service's user. Otherwise that user could put a script there, or a link to any file.
+ * Returns the paths that a step with `as_root` depends on. The service's user must not be able to write
+ * to these paths, because it could otherwise plant a script there, or a link to any other file.
  */
 export function pathsOfRootStep(command: Command): string[] {
   const [program, ...others] = pathsIn(command, '/')
@@ -24,8 +25,8 @@ export function pathsOfRootStep(command: Command): string[] {
 }
 
 /**
- * Finds the paths in a command. Returns one entry for each word, beginning with the program. The entry
- * is undefined if the word is not a path. So `sh /srv/app/job.sh` gives
+ * Finds the paths in a command. Returns one entry for each word, starting with the program, and the
+ * entry is undefined if the word isn't a path. For example, `sh /srv/app/job.sh` gives
  * `[undefined, '/srv/app/job.sh']`.
  */
 export function pathsIn(command: Command, cwd?: string): (string | undefined)[] {

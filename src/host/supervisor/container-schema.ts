@@ -1,4 +1,4 @@
-/** The keys of a service with an `image`, which are those of a Compose file. */
+/** The settings of a service that has an `image`. They use the same keys as a Compose file. */
 import { isIPv4, isIPv6 } from 'node:net'
 import * as z from 'zod'
 import { duration, line, pathSchemas, port, settings, size, text } from '../../base/tools/schema.ts'
@@ -16,18 +16,18 @@ const PORT_RULE = 'must be a container port, or HOST_PORT:CONTAINER_PORT'
 /** A port of a container that is published on the host. */
 export interface PortMapping {
   readonly ip: string | undefined
-  /** The port of the host. Undefined: each instance gets a free one. */
+  /** The port on the host. If it is undefined, each instance is assigned a free port. */
   readonly outside: number | undefined
   readonly inside: number
   readonly protocol: 'tcp' | 'udp'
 }
 
-/** A mapping of one instance, which has its port of the host. */
+/** A port mapping of a specific instance, whose host port has been assigned. */
 export type PublishedPort = PortMapping & { readonly outside: number }
 
 /**
- * True for a valid port mapping. The IP address is checked too, because with an invalid address the
- * engine would publish the port on all addresses.
+ * Returns true if `written` is a valid port mapping. The IP address is checked too, because given an
+ * invalid address, Docker would publish the port on all addresses.
  */
 function isPortMapping(written: string): boolean {
   const [, ip, outside = '1', inside] = PORT.exec(written) ?? []
@@ -47,7 +47,10 @@ const portMapping = z
     }
   })
 
-/** A volume: `SOURCE:TARGET[:ro]`. A source that begins with a dot is relative to the configuration file. */
+/**
+ * A volume: `SOURCE:TARGET[:ro]`. A source that begins with a dot is relative to the configuration
+ * file.
+ */
 const volume = line
   .regex(
     /^(?:\w[\w.-]*|\.{0,2}\/[^:]*|\.{1,2}):\/[^:]+(?::[a-zA-Z,]+)?$/,
@@ -57,7 +60,7 @@ const volume = line
 
 export const bytes = size.refine(given => given >= 6 * 2 ** 20, 'must be at least 6m')
 
-/** A map, or a list of `NAME=VALUE`. */
+/** The schema of key-value pairs, written either as a map or as a list of `NAME=VALUE` strings. */
 export const pairs = z
   .union(
     [

@@ -1,7 +1,9 @@
-/** Decides which exits of a service are failures, and after which exits the service is not restarted. */
+/**
+ * Decides which exits of a service are failures, and after which exits the service is not restarted.
+ */
 import type { ServiceReason } from './reason.ts'
 
-/** Exit statuses, and names of signals. */
+/** A list of exit statuses and signal names, such as `[0, 'SIGTERM']`. */
 type Ends = readonly (number | string)[]
 
 interface EndSettings {
@@ -12,11 +14,14 @@ interface EndSettings {
 
 /**
  * The exit statuses and signals that count as a success. This is systemd's list without SIGPIPE.
- * Services under systemd ignore SIGPIPE, so it never ends them.
+ * Services under systemd ignore SIGPIPE, so that signal never terminates them there.
  */
 const SUCCESS: Ends = [0, 'SIGHUP', 'SIGINT', 'SIGTERM']
 
-/** True if the settings allow the service to end without a restart. False if it is always restarted. */
+/**
+ * Returns true if the settings allow the service to exit without being restarted, and false if it is
+ * always restarted.
+ */
 export function mayEnd({ when = 'always', stop_on = [] }: EndSettings): boolean {
   return when !== 'always' || stop_on.length > 0
 }
@@ -30,7 +35,7 @@ export function isSuccess({ success = [] }: EndSettings, reason: ServiceReason):
   return isAmong([...SUCCESS, ...success], reason)
 }
 
-/** True if the service is not started again. */
+/** Returns true if the service must not be restarted after it has exited for the given `reason`. */
 export function isFinal(settings: EndSettings, reason: ServiceReason): boolean {
   const { when, stop_on = [] } = settings
   return (
@@ -42,7 +47,7 @@ export function isFinal(settings: EndSettings, reason: ServiceReason): boolean {
 
 function isAmong(ends: Ends, reason: ServiceReason): boolean {
   if (reason.code === 'killed') return ends.includes(reason.signal)
-  // A command that has gone into the background was killed, whatever its status says.
+  // If the command put itself into the background, it was killed, so its exit status doesn't count.
   if (reason.code !== 'exited' || reason.background !== undefined) return false
   return reason.status !== undefined && ends.includes(reason.status)
 }

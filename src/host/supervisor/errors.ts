@@ -10,7 +10,7 @@ export class AlreadySupervisedError extends MusterError {
   readonly code = 'SUPERVISOR_ALREADY_RUNNING'
 }
 
-/** A service could not be started. No new process runs. */
+/** A service could not be started. No new process is running. */
 export class LaunchError extends MusterError {
   readonly code = 'SUPERVISOR_LAUNCH'
 }

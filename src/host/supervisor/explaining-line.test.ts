@@ -5,7 +5,10 @@ import type { ServiceReason } from './reason.ts'
 
 const CRASHES = new URL('../../../test/fixtures/crashes/', import.meta.url)
 
-/** `end`: exit status or signal. `line`: marked by a reader before the program saw the output. */
+/**
+ * The expected result for one crash. `end` is the exit status or signal. `line` is the line that best
+ * explains the crash, which a person chose before the code was run on the output.
+ */
 type Mark = { readonly end: number | string; readonly line: string | null }
 const marks = JSON.parse(readFileSync(new URL('marks.json', CRASHES), 'utf8')) as Record<string, Mark>
 
@@ -17,7 +20,10 @@ function foundIn(name: string, end: Mark['end']): string | null {
   return index === undefined ? null : (lines[index] ?? '')
 }
 
-/** Crashes for which another line is found. It also says what is wrong, but less clearly. */
+/**
+ * Crashes for which the code finds a different line than the person did. That line also says what is
+ * wrong, but less clearly.
+ */
 const OTHER_LINES: Readonly<Record<string, string>> = {
   '19-java-missing-class':
     'Caused by: java.lang.ClassNotFoundException: org.apache.commons.logging.LogFactory',

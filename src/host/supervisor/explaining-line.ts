@@ -3,7 +3,9 @@ import type { ServiceReason } from './reason.ts'
 /** Matches `TypeError: …`, `panic: …`, `[emerg] …`, `level=fatal` and so on, but not `0 errors`. */
 const ERROR_NAME =
   /(?:[Ee]rror|[Ee]xception|[Ff]atal|panic|emerg|crit)(?: \[\w+\])?(?:[\])]|:(?!:))|(?:Error|Exception)$| panicked at |\b(?:ERROR|FATAL|CRITICAL|SEVERE|ERR|FTL)\b|\b(?:level|lvl)=(?:erro?r?|fatal|crit|panic)/
-/** Matches words that name a cause, mostly those of the system's errors. */
+/**
+ * Matches phrases that name the cause of a failure, mostly from the operating system's error messages.
+ */
 const CAUSE =
   /in use|not found|no such|denied|not permitted|refused|no space left|read-only file|too many open|syntax error|format error|out of memory|timed out|unreachable|does not exist|not known|undefined symbol|bad interpreter|segmentation fault|illegal instruction|^Killed$/i
 const FAILURE =
@@ -15,27 +17,33 @@ const CONSEQUENCE =
 const HARMLESS = /\b(?:using (?:the )?default|falling back|ignor(?:ed|ing)|skipp(?:ed|ing)|continuing)/i
 /** Matches info and debug lines. They neither explain a failure nor prove that the program works. */
 const NOTE = /\b(?:INFO|DEBUG|TRACE|INF|DBG)\b|\[(?:info|debug|notice)\]|\b(?:level|lvl)=(?:info|debug)/
-/** A line of an access log. */
+/** Matches an HTTP request in a line of an access log. */
 const REQUEST = /\b(?:GET|POST|PUT|PATCH|DELETE|HEAD) \//
 /**
- * Matches an error level, such as `ERROR`. The level distinguishes a logger's line from an exception,
- * which has none. That matters for finding the cause: a logger prints it before the error, and an
- * exception prints it after the error.
+ * Matches a log level such as `ERROR`, which a logger's lines have and exceptions don't. The difference
+ * matters because a logger prints the cause before the resulting error, whereas an exception prints the
+ * cause after it.
  */
 const LOGGED_ERROR =
   /\b(?:ERROR|FATAL|CRITICAL|SEVERE|ERR|FTL)\b|\[(?:error|crit|emerg)\]|\b(?:level|lvl)=/
 /** An IP address or a port, such as `localhost:5432`. */
 const ADDRESS = /\b\d{1,3}(?:\.\d{1,3}){3}\b|:\d{4,5}\b/
-/** Matches the signals that a program gets for its own faults. Other signals are sent by somebody else. */
+/**
+ * Matches the signals that a program receives when it crashes by itself. Any other signal was sent by
+ * another process.
+ */
 const FAULT_SIGNAL = /^SIG(?:ABRT|BUS|FPE|ILL|SEGV|SYS|TRAP)$/
-/** The exit statuses after HUP, INT, KILL and TERM. A shell or an engine gives 128 plus the number of the signal. */
+/**
+ * The exit statuses that mean SIGHUP, SIGINT, SIGKILL and SIGTERM. Shells and Docker report a signal as
+ * 128 plus its number.
+ */
 const SENT_SIGNAL_STATUSES = [129, 130, 137, 143]
-/** Matches what a shell prints when a command was ended by SIGKILL, SIGTERM or SIGHUP. */
+/** Matches what a shell prints when a command was terminated by SIGKILL, SIGTERM or SIGHUP. */
 const SENT_SIGNAL = /\b(?:Killed|Terminated|Hangup)\b/
 
 /**
- * The search for an error goes back at most this many requests in the log. A program that has served
- * that many requests after an error did not die of it.
+ * The maximum number of logged requests that the search for an error goes back. If a program served
+ * that many requests after an error, the error isn't what made it exit.
  */
 const REQUESTS_MAX = 20
 /**
@@ -50,10 +58,10 @@ interface Line {
 }
 
 /**
- * Finds the line that explains best why a service failed. The last line is often only the end
- * of a trace, a consequence or advice.
- * @param output the last output of the instance that failed
- * @returns an index in `output`, or undefined if no line looks like a cause
+ * Finds the line of output that best explains why a service failed. The last line is often a poor
+ * choice, because it is only the end of a stack trace, a consequence of the error, or advice.
+ * @param output the most recent output of the instance that failed
+ * @returns an index into `output`, or undefined if no line looks like a cause
  */
 export function explainingLine(output: readonly string[], reason: ServiceReason): number | undefined {
   if (reason.code === 'killed' && !FAULT_SIGNAL.test(reason.signal)) return undefined
@@ -64,7 +72,8 @@ export function explainingLine(output: readonly string[], reason: ServiceReason)
   const last = lastError(lines) ?? (status === 0 ? undefined : lastFailure(lines))
   if (last === undefined) return undefined
   const { index, text } = wrappedBy(last, lines) ?? causeBefore(last, lines) ?? last
-  // In Rust, the message follows `thread 'main' panicked at src/main.rs:6:61:`.
+  // A line that ends with a colon only introduces the message on the next line, as in Rust's
+  // `thread 'main' panicked at src/main.rs:6:61:`.
   const isHeading = text.endsWith(':') && /\S/.test(output[index + 1] ?? '')
   return isHeading ? index + 1 : index
 }
@@ -73,15 +82,16 @@ export function explainingLine(output: readonly string[], reason: ServiceReason)
 export function quoteOf(line: string, lengthMax: number): string {
   const record = jsonRecordOf(line)
   const text = (record?.error || record?.message || line).trim()
-  // A line of a structured log can begin with many other fields.
+  // A structured log line can begin with many other fields, so cut off its beginning if that is needed
+  // to include the cause.
   const causeEnd = (CAUSE.exec(text)?.index ?? 0) + lengthMax / 4
   const start = Math.max(0, Math.min(causeEnd, text.length) - lengthMax)
   return start === 0 ? text.slice(0, lengthMax) : `…${text.slice(start + 1, start + lengthMax)}`
 }
 
 /**
- * Returns the end of the output, the newest line first. It goes back until it has passed `REQUESTS_MAX`
- * lines of served requests. The text of routine and harmless lines is replaced by `-`.
+ * Returns the last lines of the output, newest first, going back until `REQUESTS_MAX` logged requests
+ * have been seen. The text of routine and harmless lines is replaced with `-`.
  */
 function lastWords(output: readonly string[]): Line[] {
   const lines: Line[] = []
@@ -90,17 +100,19 @@ function lastWords(output: readonly string[]): Line[] {
     const text = plainText(output[index] ?? '')
     const isRoutine = (NOTE.test(text) || REQUEST.test(text)) && !ERROR_NAME.test(text)
     requestCount += Number(isRoutine && REQUEST.test(text))
-    // The line stays as a border between two errors.
+    // Keep a placeholder for an ignored line, so that the errors before and after it aren't treated as
+    // one group.
     lines.push({ index, text: isRoutine || HARMLESS.test(text) ? '-' : text })
   }
   return lines
 }
 
 /**
- * Finds the last group of error lines, and returns the line that most likely names the cause. Errors are
- * in one group if only indented lines are between them. Among a logger's lines, the earliest is the
- * cause. Among exceptions, the latest is the cause, but an exception with a network address is
- * preferred.
+ * Finds the last group of error lines, and returns the line in it that most likely names the cause.
+ * Errors form a group if only indented lines separate them.
+ *
+ * If the errors come from a logger, the earliest one is chosen. If they are exceptions, the latest one
+ * is chosen, unless another exception contains a network address.
  */
 function lastError(lines: readonly Line[]): Line | undefined {
   const errors: Line[] = []
@@ -127,13 +139,14 @@ function lastFailure(lines: readonly Line[]): Line | undefined {
 }
 
 /**
- * Returns the exception that the last error wraps. For `raise … from`, Python prints that cause first.
- * @returns undefined if there is none, or if `last` already explains the failure
+ * Finds the exception that caused the error `last`. With Python's `raise … from`, the original
+ * exception is printed before the one that wraps it.
+ * @returns undefined if `last` doesn't wrap an exception, or if it already explains the failure
  */
 function wrappedBy(last: Line, lines: readonly Line[]): Line | undefined {
   if (CAUSE.test(last.text) || !FAILURE.test(last.text)) return undefined
   const before = lines.filter(line => line.index < last.index && isUnindented(line))
-  const [, link, cause] = before // the first one is `Traceback (most recent call last):`
+  const [, link, cause] = before // The skipped line is `Traceback (most recent call last):`.
   if (cause === undefined || !link?.text.startsWith('The above exception was the direct cause'))
     return undefined
   return last.text.includes(cause.text.replace(/^\S+ /, '')) ? undefined : cause
@@ -176,7 +189,11 @@ function plainText(line: string): string {
   return record === undefined ? line : `${record.level} ${record.message} ${record.error}`.trim()
 }
 
-/** Reads a line of zap, slog, logrus, pino, Bunyan, Logstash or ECS. Missing fields are empty. */
+/**
+ * Parses a JSON log line in the format of zap, slog, logrus, pino, Bunyan, Logstash or ECS. Missing
+ * fields become empty strings.
+ * @returns undefined if the line isn't JSON, or has neither a message nor an error
+ */
 function jsonRecordOf(line: string): { level: string; message: string; error: string } | undefined {
   if (!line.startsWith('{')) return undefined
   let fields: Record<string, unknown>

@@ -19,7 +19,7 @@ test('a failure has the explaining line without colours, and 20 lines around it'
 
 const REQUESTS = Array.from({ length: 30 }, (_, id) => `10.0.0.7 "GET /items/${id}" 404 Not Found`)
 
-/** The quote has `»` before it. */
+/** In each row, `»` marks the line that should be quoted. */
 test.for<[string, number, ...string[]]>([
   [
     'a compiler',

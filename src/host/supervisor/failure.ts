@@ -1,28 +1,38 @@
 import { explainingLine, quoteOf } from './explaining-line.ts'
 import type { ServiceReason } from './reason.ts'
 
-/** An end of a service that nobody asked for. */
+/** An unexpected exit of a service. */
 export interface ServiceFailure {
   readonly reason: ServiceReason
-  /** The lines around the one that explains the failure, or else the last ones. */
+  /**
+   * The lines of output around the line that explains the failure, or the last lines if no line
+   * explains it.
+   */
   readonly lines: readonly string[]
-  /** How long the instance had run, in ms, if it is restarted. */
+  /** How long the instance ran before it failed. Only set if the service will be restarted. */
   readonly ranMs?: number
 }
 
 const LINE_LENGTH_MAX = 200
 const LINES_MAX = 20
-/** Enough for one error with a long stack trace. */
+/**
+ * How many lines of output are searched for an error. This is enough for one error with a long stack
+ * trace.
+ */
 const SEARCHED_LINES_MAX = 150
-/** Lines that are shown before the explaining line. */
+/** How many lines of context are shown before the line that explains the failure. */
 const LINES_BEFORE = 4
 /**
- * Matches an error message about a word that ends with a carriage return, as `env`, Bash and Dash print
- * it. It shows that a script has Windows line endings.
+ * Matches the error that `env`, Bash and Dash print about a word that ends with a carriage return. That
+ * error means that a script has Windows line endings.
  */
 const CARRIAGE_RETURN = /(?:\\r['’]|\^M|\r)+: /
 
-/** @param output the last output of the instance that failed */
+/**
+ * Adds the line of output that explains a failure to `reason`, and returns it together with the
+ * surrounding lines.
+ * @param output the most recent output of the instance that failed
+ */
 export function describeFailure(reason: ServiceReason, output: readonly string[]): ServiceFailure {
   const index = explainingLine(output, reason)
   const lines = linesAround(output, index)
@@ -31,13 +41,17 @@ export function describeFailure(reason: ServiceReason, output: readonly string[]
   return { reason: { ...reason, line, ...(CARRIAGE_RETURN.test(line) && { hasCrlf: true }) }, lines }
 }
 
-/** Returns the most telling of the last errors that a running instance has logged, if there is one. */
+/**
+ * Returns the most informative of the errors that a running instance recently logged, or undefined if
+ * it logged none.
+ */
 export function findLoggedError(output: readonly string[]): string | undefined {
-  // After a successful exit, only explicit errors count, and not every line that mentions a failure.
+  // Pass exit status 0 so that only explicit errors match, rather than every line that mentions a
+  // failure.
   return describeFailure({ code: 'exited', status: 0 }, output.slice(-SEARCHED_LINES_MAX)).reason.line
 }
 
-/** Returns 20 lines that include the line at `index`. If possible, they are the last 20. */
+/** Returns up to 20 consecutive lines that include the line at `index`, preferring the last 20. */
 export function linesAround(lines: readonly string[], index = lines.length): readonly string[] {
   const first = Math.max(0, Math.min(index - LINES_BEFORE, lines.length - LINES_MAX))
   return lines.slice(first, first + LINES_MAX)

@@ -1,21 +1,24 @@
-/** The grace period: the extra time that a surplus replica, or an instance near its `mem_limit`, gets to stop. */
+/**
+ * The grace period: the extra time that a surplus replica, or an instance near its `mem_limit`, gets to
+ * stop.
+ */
 import { isBroken, type ReplaceCause } from './replacement.ts'
 import { type ServiceSpec, transferLimitOf } from './spec.ts'
 
 /**
- * The urgency of a stop, which decides its timeouts.
- * - `failed`: the replica hangs, or keeps failing. `stop.drain` and `stop.timeout` apply.
- * - `urgent`: the replica has an old version. The same timeouts apply.
- * - `graceful`: an operator drains the host. The stop waits for open requests.
- * - `unasked`: Muster rebalances the hosts, or scales down. The stop also waits for jobs and sticky
- *   clients.
+ * How urgent a stop is, which determines its timeouts.
+ * - `failed`: the replica hangs or keeps failing. `stop.drain` and `stop.timeout` apply.
+ * - `urgent`: the replica runs an old version. The same timeouts apply.
+ * - `graceful`: an operator is draining the host. The stop waits for open requests.
+ * - `unasked`: Muster is rebalancing or scaling down on its own initiative. The stop also waits for
+ *   jobs and for clients with sticky sessions.
  */
 export type Urgency = 'failed' | 'urgent' | 'graceful' | 'unasked'
 
 const HOUR_MS = 3_600_000
 /**
- * The longest drain for each urgency. An idle WebSocket can stay open for an hour, and a sticky client
- * can be active for a whole working day.
+ * The maximum drain time for each urgency. The limits are long because an idle WebSocket can stay open
+ * for an hour, and a sticky session can last a whole working day.
  */
 const DRAIN_MS_MAX = { graceful: HOUR_MS, unasked: 8 * HOUR_MS }
 /**
@@ -25,9 +28,10 @@ const DRAIN_MS_MAX = { graceful: HOUR_MS, unasked: 8 * HOUR_MS }
 const JOB_MS_MAX = HOUR_MS
 
 /**
- * Returns the `stop` settings for a stop that is not urgent. They allow a longer drain. If the urgency
- * is `unasked`, a service without a pool (a worker) also gets a longer timeout. A service with a pool
- * keeps `stop.timeout`, because it has no work left after its drain.
+ * Returns the `stop` settings for a stop that isn't urgent, which allow a longer drain.
+ *
+ * If Muster initiated the stop (`isUnasked`), a worker also gets a longer timeout to finish its job. A
+ * service with a pool keeps `stop.timeout`, because it has no work left once it is drained.
  */
 export function gracefulStopOf({ stop, pool }: ServiceSpec, isUnasked: boolean): ServiceSpec['stop'] {
   return {
@@ -37,20 +41,26 @@ export function gracefulStopOf({ stop, pool }: ServiceSpec, isUnasked: boolean):
   }
 }
 
-/** Decides how much time the next stop of one instance gets. */
+/** Tracks how much time an instance is given the next time it is stopped. */
 export class StopTimes {
   #gracePeriod: AbortController | undefined
   #transferPeriod: AbortController | undefined
   #isUnasked = false
-  /** True for a replica that stops because it hangs, or keeps failing. */
+  /** True if the replica is being stopped because it hangs or keeps failing. */
   #hasFailed = false
 
-  /** The signal of the grace period. It is set if the stop is not urgent, and `hurry` aborts it. */
+  /**
+   * A signal that aborts when `hurry` cuts the grace period short. Undefined if the stop is urgent and
+   * so has no grace period.
+   */
   get gracePeriod(): AbortSignal | undefined {
     return this.#gracePeriod?.signal
   }
 
-  /** Set if the stop may wait for uploads and downloads. `hurry` aborts it. */
+  /**
+   * A signal that aborts when `hurry` cuts short the wait for uploads and downloads. Undefined if the
+   * stop doesn't wait for them.
+   */
   get transferPeriod(): AbortSignal | undefined {
     return this.#transferPeriod?.signal
   }
@@ -60,9 +70,9 @@ export class StopTimes {
   }
 
   /**
-   * Starts a grace period for a surplus replica, if the urgency allows one.
-   * @param mayWait false if the instance already has another reason to stop. Then it gets no grace
-   *   period
+   * Starts a grace period for a surplus replica, if the urgency allows it.
+   * @param mayWait false if the instance already has another reason to stop, in which case it gets no
+   *   grace period
    */
   markSurplus(urgency: Urgency, mayWait: boolean): void {
     this.#hasFailed ||= urgency === 'failed'
@@ -71,21 +81,27 @@ export class StopTimes {
     this.#isUnasked = urgency === 'unasked'
   }
 
-  /** Gives the next stop a long drain, so that open requests can finish. `hurry` ends it. */
+  /**
+   * Gives the next stop a long drain, so that open requests can finish. Calling `hurry` cuts the drain
+   * short.
+   */
   allowLongDrain(): void {
     this.#gracePeriod = new AbortController()
   }
 
-  /** Lets the next stop wait for uploads and downloads, unless the instance has failed or has a grace period. */
+  /**
+   * Lets the next stop wait for uploads and downloads, unless the instance has failed or has a grace
+   * period.
+   */
   allowTransfers(): void {
     if (this.#gracePeriod === undefined && !this.#hasFailed)
       this.#transferPeriod = new AbortController()
   }
 
   /**
-   * Ends the grace period, so the drain takes at most `stop.drain`.
-   * @returns true if the urgency was `unasked`. Such a stop may still have a timeout that is longer than
-   *   `stop.timeout`
+   * Ends the grace period, so that the drain takes at most `stop.drain`.
+   * @returns true if the urgency was `unasked`, in which case the stop may still be using a longer
+   *   timeout than `stop.timeout`
    */
   hurry(): boolean {
     this.#gracePeriod?.abort()

@@ -1,11 +1,12 @@
 /**
- * supervisor: starts and stops the services of this host, and restarts them when they fail. If
- * the agent is killed, the services keep running. The next agent adopts them and also reads
- * the output that they have written meanwhile.
+ * supervisor: starts and stops this host's services, and restarts them when they fail. If the agent is
+ * killed, the services keep running. The next agent adopts them, and also reads the output that they
+ * wrote in the meantime.
  *
- * The files beside this one decide, and `drivers/` carries out. `wanted-services.ts` says what should
- * run, and `steps.ts` which service starts or stops next. `service-core.ts` is the state machine of one
- * service. `runtime.ts` is the interface to processes and containers.
+ * The files in this directory make the decisions, and `drivers/` carries them out. `wanted-services.ts`
+ * determines what should run, and `steps.ts` determines which service to start or stop next.
+ * `service-core.ts` is the state machine of one service. `runtime.ts` is the interface to processes and
+ * containers.
  */
 export type { ServiceLogPage, LogQuery } from '../logs/index.ts'
 export { pairs } from './container-schema.ts'

@@ -2,22 +2,22 @@ import type { ServiceReason } from './reason.ts'
 import { replicaNumber, type ServiceSpec } from './spec.ts'
 
 /**
- * The time for which a kill at `stop.timeout` is shown as an alert. It is a day, so that an operator
- * sees it.
+ * How long an alert is shown after a service was killed for exceeding `stop.timeout`. The alert lasts a
+ * day so that an operator has time to see it.
  */
 export const KILL_REPORTED_MS = 86_400_000
 
 /**
- * Tracks the services that did not stop in time and got SIGKILL. Each has an alert for a day, or until
- * its `stop.timeout` is raised. Times are wall-clock times.
+ * Tracks the services that didn't stop in time and were killed with SIGKILL. Each of these services has
+ * an alert for a day, or until its `stop.timeout` is raised. All times are wall-clock times.
  */
 export class KilledStops {
-  /** The last kill of each instance, by its name. */
+  /** The most recent kill of each instance, keyed by instance name. */
   readonly #kills = new Map<string, { readonly timeoutMs: number; readonly atMs: number }>()
 
   /**
-   * Records a state change of an instance, if it was a kill at the stop timeout. Changes may be passed
-   * in any order.
+   * Records an instance's state change if it says that the instance was killed at the stop timeout, and
+   * ignores it otherwise. State changes may be passed in any order.
    */
   note(name: string, reason: ServiceReason | undefined, atMs: number): void {
     if (reason?.code === 'stop-timeout' && atMs >= (this.#kills.get(name)?.atMs ?? 0))

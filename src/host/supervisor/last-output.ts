@@ -2,19 +2,22 @@ import { stripVTControlCharacters } from 'node:util'
 import { hideValues } from '../../base/tools/index.ts'
 import { findLoggedError } from './failure.ts'
 
-/** The most characters that are kept. They are enough for a Java exception with many causes. */
+/** The maximum number of characters to keep. This is enough for a Java exception with many causes. */
 const CHARS_MAX = 64 * 1024
 /**
- * The most lines that are kept. The limit is needed because `shift` copies a very long array. With
- * 65,536 empty lines, that blocked the agent for seconds.
+ * The maximum number of lines to keep. Without this limit the array can grow so long that `shift`
+ * copies it on every call, which blocked the agent for seconds with 65,536 empty lines.
  */
 const LINES_MAX = 4_000
 
-/** The last lines that one instance has written, without colours and secrets. */
+/** The most recent lines of an instance's output, with colors and secrets removed. */
 export class LastOutput {
   readonly #lines: string[] = []
   #chars = 0
-  /** The result of the last search. Each status report asks, and most services have not written since. */
+  /**
+   * The cached result of `findLoggedError`. Every status report calls it, and most services have
+   * written nothing since the previous report.
+   */
   #searched: { readonly error: string | undefined } | undefined
 
   get lines(): readonly string[] {

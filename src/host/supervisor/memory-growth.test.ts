@@ -3,10 +3,16 @@ import { sumOf } from '../../base/tools/index.ts'
 import { MemoryGrowth } from './memory-growth.ts'
 
 const MIB = 2 ** 20
-/** The MiB of each replica, and of the `others`, on a host with 1000 MiB. `db` has data. */
+/**
+ * The memory use in MiB of each replica, on a host with 1000 MiB. `others` stands for all other
+ * processes, and the replica `db` owns data.
+ */
 type Sizes = Readonly<Record<string, number>>
 
-/** Returns the replica that is killed at the last sample. The samples are an hour apart, and the last one follows at once. */
+/**
+ * Returns the replica that would be killed at the last sample. The samples are an hour apart, except
+ * that the last one immediately follows the one before it.
+ */
 function culpritAfter(...samples: Sizes[]): string | undefined {
   const growth = new MemoryGrowth()
   const serviceOf = (name: string) => name.replace(/\..*/, '')

@@ -7,7 +7,10 @@ export interface HostMemory {
 }
 
 export interface InstanceMemory {
-  /** The same for all replicas. A new instance is compared with the other or former ones of its service. */
+  /**
+   * The service name, which all replicas share. It lets a new instance be compared with the service's
+   * other or previous instances.
+   */
   readonly service: string
   readonly instanceId: string
   readonly bytes: number
@@ -17,45 +20,69 @@ export interface InstanceMemory {
 
 interface UsualSize {
   readonly service: string
-  /** The smallest size of the instance since it is ready. It shows a slow leak. */
+  /** The instance's smallest size since it became ready. Comparing against it reveals a slow leak. */
   readonly leastBytes: number
-  /** A moving average over about `RECENT_MS`. It shows a surge. */
+  /**
+   * A moving average of the instance's size over about `RECENT_MS`. Comparing against it reveals a
+   * sudden surge.
+   */
   readonly recentBytes: number
 }
 
 const RECENT_MS = 600_000
-/** Recent growth counts this many times, because it is the likelier cause. Most programs grow in their first hours. */
+/**
+ * The factor by which recent growth outweighs older growth. Recent growth is the more likely cause of a
+ * memory shortage, because most programs grow during their first hours anyway.
+ */
 const RECENT_WEIGHT = 4
-/** The growth of a service with data counts less, because its restart costs more. */
+/**
+ * The factor applied to the growth of a service that stores data. It is below 1 because restarting such
+ * a service is more costly.
+ */
 const DATA_WEIGHT = 0.5
 
 /**
- * Returns the memory that must stay available. With less, the kernel drops the code of running programs from its
- * cache, and all of them stall. earlyoom keeps 10 %, and the kubelet 100 MiB.
+ * Returns how many bytes of memory must stay available. With less, the kernel evicts the code of
+ * running programs from the page cache, and they all stall. For comparison, earlyoom reserves 10 % and
+ * the kubelet 100 MiB.
  */
 export function memoryReserveOf(totalBytes: number): number {
   return Math.min(totalBytes / 10, 128 * 2 ** 20)
 }
 
-/** True if less than four times the reserve is available. */
+/** Returns true if the available memory is less than four times the reserve. */
 export function isShort({ usedBytes, totalBytes }: HostMemory): boolean {
   return totalBytes - usedBytes < 4 * memoryReserveOf(totalBytes)
 }
 
-/** Returns the available memory beyond the reserve. Below 0, the culprit is killed. */
+/**
+ * Returns how many bytes are available beyond the reserve. If the result is negative, the instance that
+ * caused the shortage is killed.
+ */
 export function spareBytesOf({ usedBytes, totalBytes }: HostMemory): number {
   return totalBytes - usedBytes - memoryReserveOf(totalBytes)
 }
 
-/** Follows the sizes of all instances. The largest one is often innocent, so growth decides. */
+/**
+ * Tracks the memory use of all instances, in order to choose one to kill when memory runs out. The
+ * choice is based on growth, because the largest instance is often not the cause.
+ */
 export class MemoryGrowth {
-  /** The key is the id of an instance. The former instances of a service stay until another one is ready. */
+  /**
+   * The usual size of each instance, keyed by instance ID. Entries for exited instances are kept until
+   * another instance of the same service is ready.
+   */
   #usual = new Map<string, UsualSize>()
-  /** The moving average of the memory that no instance uses. */
+  /**
+   * The moving average of the memory that is used by everything on the host other than the instances.
+   */
   #othersBytes: number | undefined
   #lastMs = 0
 
-  /** @param services all services, also those that do not run now */
+  /**
+   * Records a sample of the memory use of the host and its instances.
+   * @param services the names of all services, including those that aren't currently running
+   */
   add(
     host: HostMemory,
     instances: readonly InstanceMemory[],
@@ -85,8 +112,10 @@ export class MemoryGrowth {
   }
 
   /**
-   * Returns the instance that has grown most, or else an added replica that does not fit. Undefined if memory is not
-   * short, if there is no such instance, or if other programs have grown more, such as a build. Then the kernel decides.
+   * Finds the instance to kill: the one that has grown the most or, failing that, a newly added replica
+   * that doesn't fit in memory.
+   * @returns undefined if memory isn't low, if no instance qualifies, or if other programs (such as a
+   *   build) have grown more. The choice is then left to the kernel.
    */
   culprit(host: HostMemory, instances: readonly InstanceMemory[]): InstanceMemory | undefined {
     if (!isShort(host) || this.#othersBytes === undefined) return undefined
@@ -107,7 +136,10 @@ export class MemoryGrowth {
     return largestBy(instance => this.#usualOf(instance)) ?? largestBy(() => undefined, added)
   }
 
-  /** Returns the usual size of an instance. For a new one, it is that of the service's largest replica. */
+  /**
+   * Returns the usual size of an instance. A new instance has no history, so the usual size of its
+   * service's largest replica is used instead.
+   */
   #usualOf({ service, instanceId }: InstanceMemory): UsualSize | undefined {
     return (
       this.#usual.get(instanceId) ??

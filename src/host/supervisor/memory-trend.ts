@@ -3,8 +3,8 @@
 /**
  * The verdict on an instance's memory use.
  * - `near-limit`: the instance should be replaced.
- * - `too-large`: it was near its limit right after its start, and does not grow. A successor would need
- *   as much, so a replacement would not help.
+ * - `too-large`: the instance was near its limit right after it started, and isn't growing. Replacing
+ *   it wouldn't help, because the new instance would need just as much memory.
  */
 export type MemoryVerdict = 'fits' | 'near-limit' | 'too-large'
 
@@ -17,8 +17,8 @@ const HIGH_SHARE = 0.75
 /** An instance counts as new for this time after its first sample. */
 const NEW_MS = 5_000
 /**
- * The time that a replacement may take. It starts this long before the limit would be reached, because
- * the kernel kills a container at its limit.
+ * How much time to allow for a replacement. The replacement starts this long before the instance is
+ * expected to reach its limit, because the kernel kills a container that reaches the limit.
  */
 const LEAD_MS = 10_000
 /**
@@ -27,14 +27,14 @@ const LEAD_MS = 10_000
  */
 const PERIOD_MS = 2_000
 /**
- * Defines when a `too-large` instance has reached its stable size. One of these conditions is enough:
- * - It has grown by less than 1 % of the limit (`share`) in the last 3 s (`ms`).
- * - Its first sample is 60 s old (`msMax`).
+ * Defines when the size of a `too-large` instance counts as stable. Either condition is enough:
+ * - The instance grew by less than 1 % of its limit (`share`) in the last 3 s (`ms`).
+ * - The instance's first sample is 60 s old (`msMax`).
  */
 const SETTLED = { share: 0.01, ms: 3_000, msMax: 60_000 }
 /**
- * A `too-large` instance counts as leaking if it grows beyond its stable size by this share. The share
- * refers to the limit or to the stable size, whichever is larger.
+ * A `too-large` instance counts as leaking once it exceeds its stable size by this fraction of its
+ * limit or of its stable size, whichever is larger.
  */
 const LEAK_SHARE = 0.25
 
@@ -43,15 +43,18 @@ interface Sample {
   readonly bytes: number
 }
 
-/** Follows the memory of one ready instance. */
+/** Tracks the memory use of one ready instance over time. */
 export class MemoryTrend {
   #samples: readonly Sample[] = []
   #newUntilMs: number | undefined
   #isTooLarge = false
-  /** The size at which an instance that is too large has settled. */
+  /** The size at which a `too-large` instance stopped growing. */
   #settledBytes: number | undefined
 
-  /** @param isAdopted true if an earlier agent has started the instance, which is then not new */
+  /**
+   * @param isAdopted true if a previous agent started the instance, in which case it doesn't count as
+   *   new
+   */
   constructor(isAdopted: boolean) {
     if (isAdopted) this.#newUntilMs = Number.NEGATIVE_INFINITY
   }
@@ -80,7 +83,9 @@ export class MemoryTrend {
     return isFlat || atMs - firstMs >= SETTLED.msMax
   }
 
-  /** Returns the memory's growth rate: the lower of the rates in the last two periods of `PERIOD_MS`. */
+  /**
+   * Returns the memory's growth rate: the lower of the rates in the last two periods of `PERIOD_MS`.
+   */
   #bytesPerMs(last: Sample): number {
     const before = ({ atMs }: Sample) => this.#samples.findLast(old => old.atMs <= atMs - PERIOD_MS)
     const growth = (from: Sample, to: Sample) => (to.bytes - from.bytes) / (to.atMs - from.atMs)

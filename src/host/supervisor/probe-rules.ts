@@ -5,12 +5,15 @@ import type { Instance } from './runtime.ts'
 import { readinessOf, type ServiceSpec } from './spec.ts'
 
 interface Explanation {
-  /** Undefined if the probe has passed. */
+  /** Why the probe failed, or undefined if it passed. */
   readonly problem: string | undefined
   readonly advice: ReadyAdvice | undefined
 }
 
-/** The pause between two looks at the ports of a process. Each look reads many files in /proc. */
+/**
+ * The minimum interval between checks of which ports a process listens on. Each check reads many files
+ * in /proc.
+ */
 const PORT_CHECK_MS = 1_000
 
 /**
@@ -26,7 +29,10 @@ export function readinessTargetOf(spec: ServiceSpec, instance: Instance): ProbeT
   return { ...target, ip: containerIp ?? ip, port }
 }
 
-/** Explains the failed probes of one service. After a refused connection, it names the ports that the process has opened. */
+/**
+ * Explains why a service's probes fail. If the connection was refused, the explanation lists the ports
+ * on which the process actually listens.
+ */
 export class ProbeExplainer {
   readonly #portsOf: (pid: number) => readonly number[] | undefined
   #listening:
@@ -59,7 +65,8 @@ export class ProbeExplainer {
       const problem = `its process listens on port ${ports.join(', ')}, not on port ${port}`
       return { problem, advice: { code: 'ready-other-port' } }
     }
-    if (before?.ports.includes(port) !== true) return undefined // it may have opened after the probe
+    // The process may have opened the port just after the probe.
+    if (before?.ports.includes(port) !== true) return undefined
     const problem = `its process listens on port ${port}, but not on the address ${ip}`
     return { problem, advice: { code: 'ready-other-address' } }
   }

@@ -8,16 +8,18 @@ import { differenceFrom, type ManagedService } from './steps.ts'
 type Instance = ManagedService & { readonly status: Pick<ServiceStatus, 'difference' | 'replaced'> }
 
 const PAUSE = { minMs: 30_000, maxMs: 1_800_000 }
-/** The backoff is reset if no replacement happens for this time after the end of a pause. */
+/**
+ * The backoff is reset if the replica isn't replaced again for this long after its last pause ended.
+ */
 const FORGET_MS = 1_800_000
 
 /**
  * Decides whether an unhealthy instance may be replaced now.
- * - A hung or failing instance does not wait for other replicas. But repeated replacements of the same
- *   replica have a backoff.
- * - Replicas near their `mem_limit` are replaced one at a time. They have no backoff, because a leak
- *   keeps growing.
- * @param all the instances of this host
+ * - A hung or failing instance doesn't have to wait for other replicas, but repeated replacements of
+ *   the same replica back off. Returning true starts the next pause in `backoff`.
+ * - Replicas that are near their `mem_limit` are replaced one at a time. They don't back off, because a
+ *   leak keeps growing.
+ * @param all all instances on this host
  * @returns true if the caller must replace the instance now
  */
 export function mayReplace(
@@ -36,8 +38,8 @@ export function mayReplace(
 }
 
 /**
- * True if an instance may drain for a long time: it is replaced only because of its memory, and its
- * successor is already ready.
+ * Returns true if an instance may take a long time to drain. That is the case if it is being replaced
+ * only because of its memory use, and its successor is already ready.
  * @param others the other instances with the same name
  */
 export function mayDrainLong(
@@ -51,8 +53,8 @@ export function mayDrainLong(
 }
 
 /**
- * True if the instance's successor counts as a new configuration. False if the instance is replaced only
- * because it is unhealthy. Then no newer image is pulled.
+ * Returns true if the instance's successor counts as a new configuration. Returns false if the instance
+ * is only being replaced because it is unhealthy, in which case no newer image is pulled.
  */
 export function hasNewConfigAfter(
   { spec, mustRestart, replaceCause }: ManagedService,
@@ -61,7 +63,7 @@ export function hasNewConfigAfter(
   return replaceCause === undefined || differenceFrom(next, { spec, mustRestart }) !== undefined
 }
 
-/** True from the moment that a replica is replaced, until its successor is ready. */
+/** Returns true from the moment that a replica's replacement begins until its successor is ready. */
 function isBeingReplaced({
   spec,
   state,
@@ -76,11 +78,17 @@ function isBeingReplaced({
   return status.replaced !== undefined || hasNewConfig
 }
 
-/** Doubles the pause between two replacements of a replica, because a new instance does not repair every fault. */
+/**
+ * Doubles the pause between consecutive replacements of a replica, because a new instance doesn't fix
+ * every problem.
+ */
 export class ReplaceBackoff {
   readonly #pauses = new Map<string, { readonly count: number; readonly untilMs: number }>()
 
-  /** Begins the next pause of a replica. @returns false if its last pause has not ended */
+  /**
+   * Allows a replacement of the named replica, and starts the pause before the next one.
+   * @returns false, without starting a new pause, if the previous pause isn't over yet
+   */
   take(name: string, nowMs: number): boolean {
     for (const [other, { untilMs }] of this.#pauses)
       if (nowMs >= untilMs + FORGET_MS) this.#pauses.delete(other)

@@ -1,4 +1,4 @@
-/** The reasons why Muster replaces an instance that runs, but is unhealthy. */
+/** The reasons for which Muster replaces an instance that is running but unhealthy. */
 
 export interface MemoryUse {
   readonly bytes: number
@@ -10,17 +10,20 @@ export interface MemoryUse {
   readonly lastedMs?: number | undefined
 }
 
-/** The reason for a replacement. `drainMs` is the longest wait for the instance's open requests, in place of `stop.drain`. */
+/**
+ * Why an instance is replaced. `drainMs` overrides `stop.drain` as the maximum time to wait for the
+ * instance's open requests.
+ */
 export type ReplaceCause =
   | (MemoryUse & { readonly code: 'memory-limit' })
   | { readonly code: 'hung' | 'failing'; readonly drainMs: number }
 
-/** If two replacements because of memory happen within this time, the operator is warned. */
+/** The operator is warned if a service is replaced twice within this time for using too much memory. */
 const QUICK_MS = 600_000
 
 /**
- * True if the instance is replaced because it hangs or fails, and not for its memory. It is then useless
- * to its pool, so it does not wait for the disruption budget.
+ * Returns true if the instance is being replaced because it hangs or fails, rather than because of its
+ * memory use. Such an instance is useless to its pool, so it doesn't wait for the disruption budget.
  */
 export function isBroken(
   cause: ReplaceCause | undefined,
@@ -28,7 +31,10 @@ export function isBroken(
   return cause !== undefined && cause.code !== 'memory-limit'
 }
 
-/** An instance may grow to this many times its limit while it is replaced. */
+/**
+ * While an instance is being replaced, it may grow to this multiple of its memory limit before it is
+ * killed.
+ */
 const RUNAWAY_TIMES = 1.25
 
 /**
@@ -44,8 +50,8 @@ export function isRunaway(
 }
 
 /**
- * Returns `ageMs` if the previous instance was replaced for its memory less than `QUICK_MS` ago.
- * Otherwise returns undefined.
+ * Returns how long an instance lasted (`ageMs`) if that is less than `QUICK_MS` and the previous
+ * instance was replaced for using too much memory. Otherwise returns undefined.
  * @param replaced why the previous instance was replaced
  */
 export function lastedMsOf(replaced: ReplaceCause | undefined, ageMs: number): number | undefined {

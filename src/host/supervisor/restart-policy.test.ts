@@ -26,7 +26,7 @@ test('the end of a stable run is followed by the shortest pause, and counts for 
 
 test('a service without quarantine is always restarted, after the longest pause', () => {
   const policy = new RestartPolicy({ ...settings, quarantine_after: 0 }, seededRandom(1))
-  for (let i = 0; i < 1100; i++) policy.restartDelayMs(0) // 2 ** 1100 is more than a number holds
+  for (let i = 0; i < 1100; i++) policy.restartDelayMs(0) // 2 ** 1100 overflows to Infinity
   const delayMs = policy.restartDelayMs(0)
   expect(delayMs).toBeLessThanOrEqual(30_000)
   expect(delayMs).toBeGreaterThanOrEqual(22_500)

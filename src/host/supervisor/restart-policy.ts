@@ -7,7 +7,7 @@ import type { ServiceSettings } from './schema.ts'
 export class RestartPolicy {
   readonly #settings: ServiceSettings['restart']
   readonly #random: Random
-  /** Number of runs in a row that were shorter than `stable`. */
+  /** The number of consecutive runs that were shorter than `restart.stable`. */
   #shortRuns = 0
 
   constructor(settings: ServiceSettings['restart'], random: Random) {
@@ -24,16 +24,17 @@ export class RestartPolicy {
   }
 
   /**
-   * Returns the pause before the restart of a service that has ended by itself.
+   * Records that the service exited unexpectedly, and returns the delay before its restart.
    * @param ranMs how long the service ran, or 0 if it could not be started
-   * @returns undefined if the service has failed too often. Then it is not restarted
+   * @returns undefined if the service has failed too often and must not be restarted
    */
   restartDelayMs(ranMs: number): number | undefined {
     const { min, max, stable, quarantine_after } = this.#settings
     this.#shortRuns = ranMs >= stable ? 0 : this.#shortRuns + 1
     if (quarantine_after > 0 && this.#shortRuns >= quarantine_after) return undefined
     const delayMs = backoffMs({ minMs: min, maxMs: max }, this.#shortRuns - 1)
-    // Shortens the pause at random, so that many hosts do not restart at the same time.
+    // Shorten the delay by a random amount, so that many hosts don't restart the service at the same
+    // time.
     return Math.round(delayMs * (1 - this.#random.float() / 4))
   }
 

@@ -5,7 +5,7 @@ import type { Deps } from '../../base/tools/index.ts'
 import type { KeptLines } from '../logs/index.ts'
 
 export interface RuntimeDeps extends Deps {
-  /** Tells which lines of a log are not shipped yet. */
+  /** Reports which lines of a log haven't been shipped to the log sinks yet. */
   readonly keptLines?: KeptLines | undefined
   /** The owner of the service. The runtime saves it in the service's record, for the next agent. */
   readonly owner: Owner
@@ -13,98 +13,116 @@ export interface RuntimeDeps extends Deps {
 
 /** One run of a service: a process or a container. */
 export interface Instance {
-  /** The id of the instance. It is unique across all runs and agents. */
+  /** The instance's ID, which is unique across all runs and agents. */
   readonly id: string
-  /** The id of the main process on this host. */
+  /** The ID of the main process on this host. */
   readonly pid: number
-  /** The mark that all processes of the instance inherit. A container has none. */
+  /**
+   * A marker that all of the instance's processes inherit, by which they can be identified. Undefined
+   * for containers.
+   */
   readonly mark?: number | undefined
-  /** Undefined if the instance uses the host's address. */
+  /** The instance's own IP address, or undefined if it uses the host's address. */
   readonly ip?: string
-  /** The address of a container, for readiness probes. Undefined if this agent cannot reach it. */
+  /**
+   * The container's IP address, which readiness probes connect to. Undefined if the agent cannot reach
+   * that address.
+   */
   readonly containerIp?: string
   readonly isContainer?: true
   readonly containerId?: string
 }
 
-/** The state of an instance that the next agent must know. */
+/** The part of an instance's state that is saved for the next agent. */
 export type RecordedState = Pick<ManagedService, 'wasReady' | 'mustRestart'>
 
-/** An instance that an earlier agent started. */
+/** A running instance that a previous agent started. */
 export interface FoundInstance extends RecordedState {
   readonly instance: Instance
-  /** The specification that the instance started with. It is set only if that has changed since. */
+  /**
+   * The spec with which the instance was started. Only set if the service's spec has changed since
+   * then.
+   */
   readonly outdatedSpec: ServiceSpec | undefined
-  /** The port that the instance got for `port: auto`. */
+  /** The port that was assigned to the instance if the service has `port: auto`. */
   readonly port: number | undefined
   readonly published?: ServiceSpec['published']
 }
 
 export interface ReleaseOptions {
-  /** Also deletes the service's files, and its containers that hold no data. */
+  /** If true, also deletes the service's files and those of its containers that hold no data. */
   readonly remove: boolean
-  /** Keeps each container, for the next instance or the next boot. */
+  /**
+   * If true, the containers are kept so that they can be reused by the next instance or after a reboot.
+   */
   readonly startsAgain?: boolean
 }
 
 /** Starts, signals and watches the instances of one service, one at a time. */
 export interface Runtime {
   /**
-   * How the last instance ended, if it ended while no agent ran. `find` sets it, if it can find that
-   * out.
+   * How the last instance exited, if that happened while no agent was running. Set by `find` if the
+   * reason can be determined.
    */
   readonly missedEnd?: ServiceReason | undefined
-  /** Finds the instance that an earlier agent left running, and watches it. */
+  /** Finds the instance that a previous agent left running, if any, and starts watching it. */
   find(): Promise<FoundInstance | undefined>
   /**
-   * Gets the image for the next `start`, and finds the container that can start again.
-   * @param hasNewConfig false after a crash or a boot. Then no newer image is used
-   * @returns the ports of that container
+   * Makes the image available for the next `start`, and looks for an existing container that can be
+   * reused.
+   * @param hasNewConfig false after a crash or a reboot, in which case the image isn't updated
+   * @returns the ports of the reusable container, or undefined if there is none
    */
   prepare?(
     spec: ServiceSpec,
     hasNewConfig: boolean,
     signal: AbortSignal,
   ): Promise<Pick<ServiceSpec, 'port' | 'published'> | undefined>
-  /** True if the running instance has written data that its successor will get. */
+  /**
+   * Returns true if the running instance must stop before its successor starts, because it has written
+   * data that the successor inherits.
+   */
   mustStopFirst?(next: ServiceSpec, hasNewConfig: boolean): Promise<boolean>
   /**
-   * Starts an instance, and watches it.
-   * @param signal ends long preparations, such as the steps of `before`
-   * @throws LaunchError. Then no new process runs
+   * Starts an instance and watches it.
+   * @param signal aborts lengthy preparations, such as the `before` steps
+   * @throws LaunchError if the instance can't be started. No new process is left running.
    */
   start(spec: ServiceSpec, signal: AbortSignal): Promise<Instance>
   /**
-   * Asks the instance itself whether it is ready: it has written to the file descriptor `ready.fd`, or its
-   * health check succeeds. Never rejects.
-   * @returns undefined if it is ready
+   * Checks whether the instance reports itself as ready, either by writing to the file descriptor
+   * `ready.fd` or by passing its own health check. Never rejects.
+   * @returns why the instance isn't ready, or undefined if it is
    */
   readyProblem(): Promise<string | undefined>
   /**
-   * Signals the main process, or all processes.
-   * @returns false if the instance does not run
+   * Sends a signal to the instance's main process, or to all of its processes.
+   * @returns false if the instance isn't running
    */
   signal(signal: NodeJS.Signals, to: 'main' | 'all'): boolean
   /**
-   * Runs the command `finish` of a service that has ended. Never rejects.
-   * @param signal kills the command
-   * @returns its exit status, or undefined if it was killed or did not start
+   * Runs the service's `finish` command after the service has exited. Never rejects.
+   * @param signal kills the command when aborted
+   * @returns the command's exit status, or undefined if it was killed or didn't start
    */
   finish(spec: ServiceSpec, reason: ServiceReason, signal: AbortSignal): Promise<number | undefined>
   /** Saves a record of the running instance for the next agent. */
   saveRecord(state: RecordedState): void
-  /** Ends the watch, but not the instance. */
+  /** Stops watching the instance, but leaves it running. */
   release(options: ReleaseOptions): Promise<void>
 }
 
 /** The events that a runtime reports until it is released. */
 export interface RuntimeEvents {
   /**
-   * The instance has died, so it serves no more requests. `ended` follows when its exit status is known.
+   * Called as soon as the instance has died and can't serve requests anymore. `ended` is called later,
+   * once the exit status is known.
    */
   ending(): void
-  /** The instance has ended, and its output is complete. */
+  /** Called when the instance has exited and all of its output has been reported. */
   ended(reason: ServiceReason): void
-  /** The instance has written a line, perhaps while no agent was running. */
+  /**
+   * Called for each line that the instance wrote, including lines written while no agent was running.
+   */
   output(line: string): void
 }

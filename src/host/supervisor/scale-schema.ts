@@ -35,7 +35,7 @@ const scaleSettings = settings({
     ),
 })
 
-/** The limits of replicas that the hosts of a cluster share. */
+/** The limits for a service whose replicas are spread across the hosts of a cluster. */
 export interface ServiceScale extends Omit<z.output<typeof scaleSettings>, 'per_host'> {
   readonly min: number
   readonly max: number
@@ -76,7 +76,10 @@ export const serviceScale = z
     return scale
   })
 
-/** Returns the limits of shared replicas, or else the fixed number of replicas on this host. */
+/**
+ * Splits the `scale` setting into the limits for replicas that are spread across hosts (`shared`, if
+ * any) and the fixed number of replicas on each host (`perHost`, default 1).
+ */
 export function splitScale(scale: ServiceScale | PerHost | undefined): {
   readonly shared: ServiceScale | undefined
   readonly perHost: number

@@ -34,7 +34,10 @@ export const SIGNALS = [
   'SIGKILL',
 ] as const
 
-/** A text without NUL characters. The kernel would cut an argument or a variable at a NUL. */
+/**
+ * A string without NUL characters, because the kernel would truncate an argument or environment
+ * variable at the first NUL.
+ */
 const textWithoutNul = text.regex(/^[^\0]*$/, 'must not contain a NUL character')
 
 const ready = settings({
@@ -100,7 +103,7 @@ const stop = section({
     .describe(
       "How long the service keeps running after it is removed from the registries in `register`, or from the list that Traefik polls. This gives other load balancers time to notice the change and finish their requests. It can't be longer than `drain`. Default: `3s`.",
     ),
-  silent: z // for balancers that do not answer
+  silent: z // Applies to load balancers that don't respond.
     .enum(['proceed', 'wait'], 'must be "proceed" or "wait"')
     .default('proceed')
     .describe(
@@ -136,7 +139,8 @@ const restart = section({
     .prefault('10s')
     .describe('Once the service has run for this long, the restart delay is reset to `min`.'),
   quarantine_after: count(1e6)
-    .default(0) // an app that waits for its database must come back by itself
+    // No limit by default, so that an application that is waiting for its database recovers by itself.
+    .default(0)
     .describe(
       'Stops restarting the service after this many consecutive runs that were shorter than `stable`. `0` means no limit.',
     ),
@@ -150,8 +154,9 @@ const REGISTRIES = ['consul', 'etcd', 'zookeeper'] as const
 const registry = z.enum(REGISTRIES)
 
 /**
- * Returns the schema for a service's name or path in one registry. `true` chooses the default.
- * @param rule the error message for a text that does not match `pattern`
+ * Returns the schema for the name or path under which a service is listed in a registry. The value
+ * `true` selects the default.
+ * @param rule the error message for a string that doesn't match `pattern`
  */
 const place = (pattern: RegExp, rule: string) =>
   z.union([z.literal(true), text.regex(pattern, rule)], `${rule}, or true`).optional()
@@ -233,7 +238,7 @@ const before = z
     [given].flat().map(entry => (typeof entry === 'string' ? step.parse({ command: entry }) : entry)),
   )
 
-/** A port of this host. */
+/** A TCP or UDP port on this host. */
 export interface HostPort {
   readonly port: number
   readonly protocol: 'tcp' | 'udp'
@@ -433,7 +438,7 @@ export const service = settings({
     for (const key of Object.keys(containerKeys))
       if (given[key as keyof typeof given] !== undefined) report([key], 'needs an "image"')
     if (user !== undefined && !/^[A-Za-z_][^:]*$/.test(user)) report(['user'], 'is not a user name')
-    // A shell would drop such a variable.
+    // Reject names that aren't valid shell identifiers, because a shell would drop those variables.
     for (const name of Object.keys(given.env))
       if (!/^[A-Za-z_]\w*$/.test(name))
         report(['env', name], 'is not a valid environment variable name')
@@ -491,10 +496,13 @@ export const service = settings({
 })
 
 export type ServiceSettings = z.output<typeof service>
-/** The settings as a file has them: without defaults, and with durations as text. */
+/**
+ * A service's settings as they are written in a file, before defaults are applied and durations are
+ * parsed.
+ */
 export type WrittenService = z.input<typeof service>
 
-/** The settings of a service that runs all the time. */
+/** The settings that only apply to long-running services, and so can't be combined with `schedule`. */
 const NOT_SCHEDULED = [
   'pool',
   'port',

@@ -1,4 +1,4 @@
-/** The sentences for the state of a service, and its alerts. */
+/** The user-facing messages for service states and service alerts. */
 import {
   age,
   type AlertTypes,
@@ -15,15 +15,18 @@ import {
 import type { CheckLimit, ReadyAdvice, RunEnd, ServiceReason } from './reason.ts'
 import type { MemoryUse, ReplaceCause } from './replacement.ts'
 
-/** Says why a service is in its state, or gives advice. */
+/** A message that explains why a service is in its current state, or gives advice about it. */
 export type ServiceMessage =
   | ServiceReason
   | ReadyAdvice
   | CheckLimit
   | RunEnd
-  /** An earlier agent started the service, or its configuration has changed or is gone. */
+  /**
+   * The service was started by a previous agent, its configuration changed, or it was removed from the
+   * configuration.
+   */
   | { readonly code: 'service-adopted' | 'service-changed' | 'service-gone' }
-  /** The service is ready, and has replaced an unhealthy instance. */
+  /** The service is ready again after an unhealthy instance was replaced. */
   | { readonly code: 'service-replaced'; readonly cause: ReplaceCause }
   /**
    * The service's `mem_limit` looks too low. There are two cases:
@@ -34,9 +37,9 @@ export type ServiceMessage =
   /** The service is ready again after a recent crash. */
   | { readonly code: 'service-restarted'; readonly agoMs: number; readonly failure: string }
 
-/** A fault of the services of this host. */
+/** An alert about the services on this host. */
 export type ServiceAlert =
-  /** In the last day, a stop of the service has ended with SIGKILL. */
+  /** The service had to be killed with SIGKILL during a stop within the last day. */
   | { readonly code: 'stop-killed'; readonly service: string; readonly timeoutMs: number }
   | {
       readonly code: 'foreign-listener'
@@ -44,19 +47,25 @@ export type ServiceAlert =
       readonly port: number
       readonly holder: string
     }
-  /** A configuration change waits for the `unready` services. The `outdated` ones run until then. */
+  /**
+   * A configuration change is waiting for the `unready` services to become ready. The `outdated`
+   * services keep running until then.
+   */
   | {
       readonly code: 'change-waits'
       readonly outdated: readonly string[]
       readonly unready: readonly { readonly name: string; readonly reason: string | undefined }[]
     }
   /**
-   * The disk of `state_dir` is full for services. The space that is reserved for root may be used up
-   * too.
+   * Services can't write to the disk that holds `state_dir`, because it is full. The space that is
+   * reserved for root may be used up too.
    */
   | (DiskUsage & { readonly code: 'disk-full' })
   | (DiskUsage & { readonly code: 'disk-low' })
-  /** The kernel has refused a new process or thread. Without `application`, it was a service of the host's own file. */
+  /**
+   * The kernel refused to create a process or thread. `application` is undefined if the service is
+   * defined in the agent's configuration.
+   */
   | {
       readonly code: 'tasks-limit'
       readonly application: string | undefined
@@ -77,17 +86,23 @@ interface DiskUsage {
   readonly path: string
   readonly percent: number
   readonly unit: 'bytes' | 'inodes'
-  /** The largest is first. Empty until they are counted. */
+  /** What is using the disk space, largest first. Empty until the usage has been measured. */
   readonly users: readonly DiskUser[]
 }
 
-/** An application or a folder. Its amount is Infinity if it has too many files to count. */
+/**
+ * An application or directory that takes up disk space. `amount` is Infinity if there are too many
+ * files to count.
+ */
 export interface DiskUser {
   readonly name: string
   readonly amount: number
 }
 
-/** The reason why services have no limits, and the advice. */
+/**
+ * For each reason why resource limits don't apply to a service, an explanation and advice on how to fix
+ * it.
+ */
 const WITHOUT_LIMITS = {
   'no-systemd': [
     "the agent is not running as root under systemd, or Muster's package did not install muster.slice",
@@ -105,7 +120,7 @@ const WITHOUT_LIMITS = {
 } as const
 
 /**
- * Explains the exit statuses that mean a signal. A shell or a container engine reports a signal as 128
+ * Descriptions of the exit statuses that stand for a signal. Shells and Docker report a signal as 128
  * plus its number.
  */
 const SIGNAL_STATUSES: Readonly<Record<string, string>> = {
@@ -123,7 +138,10 @@ const SIGNAL_STATUSES: Readonly<Record<string, string>> = {
   159: 'signal 31, SIGSYS',
 }
 
-/** These signals leave nothing in the service's log, so the reason must help. */
+/**
+ * Hints for signals that leave no trace in the service's log, and that the message therefore has to
+ * explain.
+ */
 const SIGNAL_HINTS: Readonly<Record<string, string>> = {
   SIGKILL: 'run `dmesg` on its host to see whether memory ran out',
   SIGPIPE:

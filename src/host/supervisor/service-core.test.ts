@@ -81,7 +81,7 @@ test('a service is stopped in time, also if its drain never ends', () => {
   core.start()
   core.spawned(0)
   core.stop(100, { drain: true })
-  expect(core.tick(10_099)).toEqual([]) // 4 s, and 6 s for requests that were on their way
+  expect(core.tick(10_099)).toEqual([]) // 4 s for the drain, plus 6 s for requests in flight
   expect(core.tick(10_200)).toEqual([{ kind: 'signal', signal: 'SIGUSR1', to: 'main' }])
   expect(core.nextTickMs()).toBe(13_100)
   expect(core.tick(13_100)).toEqual([{ kind: 'signal', signal: 'SIGKILL', to: 'all' }])

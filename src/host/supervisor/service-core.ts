@@ -24,15 +24,18 @@ export type ServiceEffect =
   | { readonly kind: 'report' }
 
 interface StopOptions {
-  /** Takes the service out of traffic first. Default false. */
+  /** If true, the service is drained before it gets the stop signal. Default: false. */
   readonly drain?: boolean
-  /** Time from the stop signal to SIGKILL, instead of `stop.timeout`. 0 kills at once. */
+  /**
+   * The time between the stop signal and SIGKILL, overriding `stop.timeout`. With 0, the service is
+   * killed immediately.
+   */
   readonly timeoutMs?: number | undefined
-  /** The settings of the stop. Default: those that the service was started with. */
+  /** The `stop` settings to use. Default: the settings with which the service was started. */
   readonly settings?: ServiceSpec['stop']
   /**
-   * True if the instance is known to be hung or failing. A SIGKILL at the timeout is then not reported
-   * as a too short `stop.timeout`. Default false.
+   * True if the instance is known to be hung or failing. If it then has to be killed at the timeout,
+   * Muster doesn't report that `stop.timeout` is too short. Default: false.
    */
   readonly mayHang?: boolean
 }
@@ -43,27 +46,42 @@ const PROBE_PAUSE_MS_MAX = 100
 const PROBE_TIMEOUT_MS = 2000
 export const READY_TIMEOUT_MS = 60_000
 /**
- * If probes get the same wrong response, such as 404, for this time, the problem is marked `isLasting`.
- * Some servers give such responses briefly while they start.
+ * If probes keep getting the same wrong response (such as a 404) for this long, the problem is marked
+ * as `isLasting`. The delay is needed because some servers briefly send such responses while they
+ * start.
  */
 const LASTING_MS = 3_000
-/** The same for status 500, which an application may give until it has reached its database. */
+/**
+ * Like `LASTING_MS`, but for status 500, which an application may return until it has connected to its
+ * database.
+ */
 const LASTING_ERROR_MS = 10_000
-/** Extra time after `stop.drain`: 5 s for the last requests, and 1 s as a reserve. */
+/**
+ * How much longer than `stop.drain` a drain may take: 5 s for the last requests to finish, plus a
+ * margin of 1 s.
+ */
 const DRAIN_EXTRA_MS = 6_000
-/** After a run of this length, earlier restarts are not recent. Kubernetes resets its backoff after the same time. */
+/**
+ * A run that lasts this long resets the count of recent restarts. Kubernetes resets its backoff after
+ * the same time.
+ */
 const LONG_RUN_MS = 10 * 60_000
-/** After this many recent restarts, a service starts at most once a second, whatever its settings say. */
+/**
+ * After `restarts` recent restarts, a service counts as crash-looping and starts at most once a second,
+ * regardless of its settings.
+ */
 const LOOP = { restarts: 30, periodMsMin: 1_000 }
 
 const REPORT: ServiceEffect = { kind: 'report' }
 
 /**
- * State machine of one service, without I/O: starting → ready → stopping → stopped. A service
- * that ends by itself is restarted after a pause (`backoff`), but not after too many failures
- * (`quarantined`), or if its settings forbid it (`exited`).
- * A stop has up to three steps: the drain, the stop signal to the main
- * process, and SIGKILL to all processes if the main process does not end in time.
+ * The state machine for one service, without any I/O: starting → ready → stopping → stopped.
+ *
+ * A service that exits unexpectedly is restarted after a delay (`backoff`), unless it has failed too
+ * often (`quarantined`) or its settings forbid a restart (`exited`).
+ *
+ * A stop has up to three steps: draining, sending the stop signal to the main process, and sending
+ * SIGKILL to all processes if the main process doesn't exit in time.
  */
 export class ServiceCore {
   readonly #spec: ServiceSpec
@@ -76,20 +94,23 @@ export class ServiceCore {
   #startedAtMs = 0
   #isRunning = false
   #isDraining = false
-  /** True while a service stops because it was not ready in time. Then it is restarted. */
+  /**
+   * True while the service is being stopped because it didn't become ready in time. It is restarted
+   * afterwards.
+   */
   #missedReadyDeadline = false
   #stopSignal: NodeJS.Signals = 'SIGTERM'
   #stopTo: 'main' | 'all' = 'main'
   #stopTimeoutMs = 0
   #mayHang = false
   /**
-   * The reason `stop-timeout`, set when the service gets SIGKILL for not stopping in time. It is not set
-   * for a kill that an operator has forced.
+   * Holds the `stop-timeout` reason once the service has been sent SIGKILL for not stopping in time. It
+   * stays undefined if an operator forced the kill.
    */
   #overdue: ServiceReason | undefined
   #probePauseMs = PROBE_PAUSE_MS_MIN
   #probeAtMs: number | undefined
-  /** Time of the first probe that had the current problem. */
+  /** When a probe first reported the current problem. */
   #problemSinceMs = 0
   #readyByMs: number | undefined
   #signalAtMs: number | undefined
@@ -109,7 +130,7 @@ export class ServiceCore {
     return this.#reason
   }
 
-  /** The last failure, also if the service runs again. */
+  /** The most recent failure, which is kept even after the service is running again. */
   get failure(): ServiceFailure | undefined {
     return this.#failure
   }
@@ -138,9 +159,11 @@ export class ServiceCore {
   }
 
   /**
-   * Adopts an instance that an earlier agent has started.
-   * @param wasReady the instance has already been ready, so there is no ready timeout
-   * @param isOutdated the instance has an old specification, whose readiness probe is unknown
+   * Adopts an instance that a previous agent started.
+   * @param wasReady true if the instance has been ready before, in which case the readiness timeout
+   *   doesn't apply
+   * @param isOutdated true if the instance was started with an old spec, whose readiness probe is
+   *   unknown
    */
   adopted(nowMs: number, wasReady: boolean, isOutdated: boolean): ServiceEffect[] {
     this.#isRunning = true
@@ -152,25 +175,28 @@ export class ServiceCore {
   spawned(nowMs: number): ServiceEffect[] {
     this.#isRunning = true
     this.#startedAtMs = nowMs
-    if (this.#state === 'stopping') return [REPORT, ...this.#signal(nowMs)] // stopped while starting
+    // The service was asked to stop while it was starting.
+    if (this.#state === 'stopping') return [REPORT, ...this.#signal(nowMs)]
     return [REPORT, ...this.#startProbing(nowMs)]
   }
 
   spawnFailed(message: string, nowMs: number, output: readonly string[] = []): ServiceEffect[] {
-    this.#startedAtMs = nowMs // a failed start counts as a run of 0 ms
+    this.#startedAtMs = nowMs // A failed start counts as a run of 0 ms.
     return this.exited({ code: 'not-started', words: message }, nowMs, output)
   }
 
   /**
-   * @param problem undefined if the probe succeeded
-   * @param advice given if waiting is unlikely to help
+   * Handles the result of a readiness probe.
+   * @param problem why the probe failed, or undefined if it succeeded
+   * @param advice which setting to change, if waiting is unlikely to fix the problem
    */
   probed(problem: string | undefined, nowMs: number, advice?: ReadyAdvice): ServiceEffect[] {
     if (this.#state !== 'starting' || !this.#isRunning) return []
     if (problem === undefined) return this.#enter('ready', undefined)
     if (this.#failedProbe?.problem !== problem) this.#problemSinceMs = nowMs
     const lastingMs = advice?.code === 'ready-server-error' ? LASTING_ERROR_MS : LASTING_MS
-    // Some programs open a port for metrics or a debugger long before their own.
+    // Listening on another port is never a lasting problem, because some programs open a metrics or
+    // debugger port long before their main port.
     const isLasting =
       advice?.code !== 'ready-other-port' &&
       this.#spec.ready.timeout === undefined &&
@@ -182,19 +208,23 @@ export class ServiceCore {
     return []
   }
 
-  /** Another process has taken the port. The instance is restarted unless it gets ready again in time. */
+  /**
+   * Handles another process having taken the service's port. The instance is restarted unless it
+   * becomes ready again in time.
+   */
   lostPort(nowMs: number): ServiceEffect[] {
     if (this.#state !== 'ready') return []
     return [...this.#enter('starting', undefined), ...this.#startProbing(nowMs)]
   }
 
   /**
-   * The main process has ended.
-   * @param output the last output of the instance
+   * Handles the exit of the main process, and decides whether to restart the service.
+   * @param output the most recent output of the instance
    */
   exited(reason: ServiceReason, nowMs: number, output: readonly string[] = []): ServiceEffect[] {
     const wasAskedToStop = this.#state === 'stopping' && !this.#missedReadyDeadline
-    // If the service was not ready in time, that is the cause, not the signal that ended it.
+    // If the service was stopped for not becoming ready in time, report that as the cause rather than
+    // the signal that terminated it.
     const cause = (this.#missedReadyDeadline ? this.#reason : undefined) ?? reason
     this.#isRunning = false
     this.#isDraining = false
@@ -212,19 +242,25 @@ export class ServiceCore {
     return effects
   }
 
-  /** Notes that the service has ended for good, perhaps under an earlier agent. */
+  /**
+   * Records that the service has exited and won't be restarted. The exit may have happened under a
+   * previous agent.
+   */
   ended(reason: ServiceReason, output: readonly string[] = []): ServiceEffect[] {
     this.#failure = isSuccess(this.#spec.restart, reason) ? undefined : describeFailure(reason, output)
     return this.#enter('exited', this.#failure?.reason ?? reason)
   }
 
-  /** Gives up a service that has ended, so that it is not restarted. */
+  /** Quarantines a service that has exited, so that it isn't restarted. */
   giveUp(): ServiceEffect[] {
     if (this.#isRunning || (this.#state !== 'backoff' && this.#state !== 'starting')) return []
     return this.#enter('quarantined', this.#failure?.reason)
   }
 
-  /** Stops the service. A second call without `drain` ends the drain, and can shorten the timeout. */
+  /**
+   * Stops the service. If the service is already stopping, a call without `drain` ends the drain and
+   * can shorten the timeout.
+   */
   stop(
     nowMs: number,
     {
@@ -239,30 +275,31 @@ export class ServiceCore {
     if (this.#state === 'stopping') return drain ? [] : this.#shortenStop(nowMs, timeoutMs)
     if (this.#state === 'stopped') return []
     if (this.#state === 'backoff' || this.#state === 'quarantined' || this.#state === 'exited')
-      return this.#enter('stopped', this.#reason) // keeps the failure as the reason
+      return this.#enter('stopped', this.#reason) // Keep the failure as the reason.
     this.#stopSignal = settings.signal
     this.#stopTo = settings.to ?? 'main'
     this.#stopTimeoutMs = timeoutMs
     this.#mayHang = mayHang
     const report = this.#enter('stopping', reason)
-    if (!this.#isRunning) return report // the start is not complete; `spawned` will send the signal
+    if (!this.#isRunning) return report // The start hasn't finished yet, so `spawned` will send the signal.
     if (!drain) return [...report, ...this.#signal(nowMs)]
     this.#isDraining = true
     const waitsForSilentBalancers = settings.silent === 'wait'
     const limitMs = waitsForSilentBalancers ? Number.POSITIVE_INFINITY : settings.drain + DRAIN_EXTRA_MS
     this.#signalAtMs = nowMs + limitMs
     this.#killAtMs = this.#signalAtMs + timeoutMs
-    // If `report` came first, balancers would see the service as down instead of draining.
+    // Drain before reporting the new state. Otherwise, load balancers would see the service as down
+    // instead of draining.
     return [{ kind: 'drain' }, ...report]
   }
 
   /**
-   * Shortens a stop in progress, so that SIGKILL comes within `timeoutMs`. That time counts from now.
-   * During a drain, it counts from the end of the drain.
+   * Shortens a stop in progress, so that SIGKILL is sent within `timeoutMs`. The time counts from now
+   * or, during a drain, from the end of the drain.
    */
   limitStop(nowMs: number, timeoutMs: number): void {
     this.#stopTimeoutMs = Math.min(this.#stopTimeoutMs, timeoutMs)
-    if (this.#killAtMs === undefined) return // not started yet, or already killed
+    if (this.#killAtMs === undefined) return // The instance hasn't started yet, or was already killed.
     this.#killAtMs = Math.min(this.#killAtMs, (this.#signalAtMs ?? nowMs) + timeoutMs)
   }
 
@@ -271,7 +308,7 @@ export class ServiceCore {
     return this.drained(nowMs)
   }
 
-  /** Notes that the drain has ended, successfully or not. */
+  /** Handles the end of the drain, whether or not it succeeded, by sending the stop signal. */
   drained(nowMs: number): ServiceEffect[] {
     return this.#isDraining ? this.#signal(nowMs) : []
   }
@@ -309,9 +346,9 @@ export class ServiceCore {
   }
 
   /**
-   * True if a job has ended with an unknown exit status, so it may have succeeded. Muster does not
-   * restart such a job, and leaves the decision to an operator. Always false for a service with a port,
-   * because that is a server and not a job.
+   * Returns true if a job exited with an unknown status, and so may have succeeded. Muster doesn't
+   * restart such a job, but leaves the decision to an operator. A service with a port is a server
+   * rather than a job, so the result is always false for it.
    */
   #mayBeDone(reason: ServiceReason): boolean {
     const { restart, port, hasAutoPort, containerPort } = this.#spec
@@ -332,9 +369,12 @@ export class ServiceCore {
     return [...this.#enter('starting', undefined), { kind: 'spawn' }]
   }
 
-  /** @param startMs start of the ready timeout, or undefined if there is no timeout */
+  /**
+   * Starts readiness probes, or marks the service as ready if it has no probe.
+   * @param startMs when the readiness timeout begins, or undefined if there is no timeout
+   */
   #startProbing(startMs: number | undefined): ServiceEffect[] {
-    // With `port: auto`, this specification has no port yet.
+    // A service with `port: auto` is always probed, although this spec doesn't contain its port yet.
     const spec = this.#spec
     const hasProbe = spec.hasAutoPort === true || saysWhenReady(spec) || readinessOf(spec) !== undefined
     if (!hasProbe) return this.#enter('ready', undefined)
@@ -354,7 +394,7 @@ export class ServiceCore {
   #signal(nowMs: number): ServiceEffect[] {
     this.#isDraining = false
     this.#signalAtMs = undefined
-    // If a drain has already set the time of SIGKILL, the time can only become earlier.
+    // If a drain has already scheduled SIGKILL, never postpone it.
     this.#killAtMs = Math.min(this.#killAtMs ?? Number.POSITIVE_INFINITY, nowMs + this.#stopTimeoutMs)
     return [{ kind: 'signal', signal: this.#stopSignal, to: this.#stopTo }]
   }

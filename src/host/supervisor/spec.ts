@@ -26,65 +26,82 @@ import {
 export type Owner = string
 
 /**
- * A service to run: its settings, plus options that are not in `muster.yaml`. A service with `scale` is
- * only a template. Its replicas run once `Supervisor.addReplica` has added them.
+ * A service to run: its settings, plus options that don't come from `muster.yaml`. A spec with `scale`
+ * is only a template, and its replicas don't run until `Supervisor.addReplica` adds them.
  */
 export type ServiceSpec = Omit<ServiceSettings, 'port' | 'scale'> & {
-  /** Undefined for `scale.per_host`: each of those replicas has a specification of its own. */
+  /**
+   * Undefined if the service uses `scale.per_host`, because each of its replicas then has a separate
+   * spec.
+   */
   readonly scale?: ServiceScale | undefined
-  /** The service's name. The names of its files begin with it. */
+  /** The service's name, which is also the prefix of its file names. */
   readonly name: string
-  /** The application whose release has this service. Undefined for a service of the operator. */
+  /**
+   * The application that this service belongs to. Undefined for a service that is defined in the
+   * agent's configuration.
+   */
   readonly application?: string | undefined
-  /** The folder of that application. */
+  /** The directory of the service's application. */
   readonly applicationFolder?: string | undefined
-  /** True if an application's service runs a pulled image, and writes to a volume. */
+  /** True if the service belongs to an application, runs a pulled image, and writes to a volume. */
   readonly isDatabase?: boolean | undefined
-  /** The volumes that it uses. Those of an application have the names in its `muster.yaml`. */
+  /** The volumes that the service uses. An application's volumes are named as in its `muster.yaml`. */
   readonly mounts?: readonly DataMount[] | undefined
-  /** For an instance whose settings are lost: the volumes in its record. */
+  /**
+   * The volumes listed in an instance's saved record. Used for an instance whose settings are no longer
+   * known.
+   */
   readonly recordedVolumes?: readonly string[] | undefined
-  /** The values that no status, alert or deploy may quote from its output. */
+  /**
+   * Secret values that must be hidden whenever a status, alert or deploy quotes the service's output.
+   */
   readonly secrets?: readonly string[] | undefined
-  /** The folder of the writable layer in which a process of an application runs. It needs a `user`. */
+  /** The directory of the writable layer in which an application's process runs. Requires `user`. */
   readonly writableLayer?: string | undefined
   /** The address for the readiness probe. */
   readonly ip: string
   /**
-   * True if the setting `ip` is a loopback address. Then only this host's balancer can reach the
-   * service.
+   * True if the `ip` setting is a loopback address, in which case only the load balancer on this host
+   * can reach the service.
    */
   readonly isOnLoopback?: boolean
   readonly port?: number | undefined
-  /** True for `port: auto`. Each instance gets a port when it starts; `port` is undefined before. */
+  /**
+   * True for `port: auto`. Each instance is assigned a port when it starts, and `port` is undefined
+   * until then.
+   */
   readonly hasAutoPort?: boolean
-  /** The variables in the files of `env_file`, when they were last read. */
+  /** The environment variables from each `env_file`, as of the last time that the files were read. */
   readonly envFiles?: readonly EnvFile[]
   /**
-   * The port inside the container. In contrast, `port` is the port on this host, where balancers reach
-   * the service.
+   * The port inside the container, as opposed to `port`, which is the host port that load balancers
+   * connect to.
    */
   readonly containerPort?: number | undefined
-  /** The `ports` of a container, each with its port of the host. Undefined before the first start. */
+  /** The container's `ports`, each with its assigned host port. Undefined before the first start. */
   readonly published?: readonly PublishedPort[] | undefined
   /** True if two instances must not run at the same time, because they would write the same files. */
   readonly ownsData?: boolean
-  /** For a replica such as `web.2`: the name of its service in the configuration, such as `web`. */
+  /** The name of the service that this replica belongs to, such as `web` for the replica `web.2`. */
   readonly replicaOf?: string
-  /** True for a run of a scheduled service. Its end counts also if the settings have changed since its start. */
+  /**
+   * True for a run of a scheduled service. The run's result counts even if the settings changed after
+   * it started.
+   */
   readonly isRun?: true
   /**
    * If true, a changed specification does not replace the running instance. Default: false.
    */
   readonly keepWhenChanged?: boolean
   /**
-   * The pid of a running process to adopt as ready, if the service's record and lock file reveal no
-   * process.
+   * The PID of a running process to adopt as ready if neither the service's record nor its lock file
+   * identifies a process.
    */
   readonly runningPid?: number
   /**
-   * A separate log for the standard output. Its lines are not passed to output listeners, because there
-   * can be very many.
+   * A separate log for standard output. Its lines aren't passed to output listeners, because there can
+   * be a very large number of them.
    */
   readonly stdoutLog?: { readonly name: string; readonly maxBytes: number }
 }
@@ -94,14 +111,17 @@ interface EnvFile {
   readonly variables: Readonly<Record<string, string>>
 }
 
-/** The endpoint that a ready service announces to balancers. */
+/** The endpoint that a ready service announces to load balancers. */
 export interface ServiceEndpoint {
   readonly pool: string
   readonly port: number
   readonly weight: number
 }
 
-/** @param ip the address for the readiness probe if the settings have none */
+/**
+ * Builds the spec for a service from its settings.
+ * @param ip the address for the readiness probe, unless the settings specify one
+ */
 export function specOf(name: string, settings: ServiceSettings, ip: string): ServiceSpec {
   const { port, scale, ...others } = settings
   const { shared } = splitScale(scale)
@@ -124,7 +144,10 @@ export function specOf(name: string, settings: ServiceSettings, ip: string): Ser
   }
 }
 
-/** Returns the specifications of all instances of a service: `web`, `web.2`, `web.3` … For replicas that the hosts share, only the template. */
+/**
+ * Returns a spec for each of a service's replicas on this host: `web`, `web.2`, `web.3` and so on. If
+ * the replicas are spread across hosts with `scale`, only the template is returned.
+ */
 export function replicasOf(name: string, settings: ServiceSettings, ip: string): ServiceSpec[] {
   const first = specOf(name, settings, ip)
   return Array.from({ length: splitScale(settings.scale).perHost }, (_, index) =>
@@ -133,15 +156,18 @@ export function replicasOf(name: string, settings: ServiceSettings, ip: string):
 }
 
 /**
- * Returns a replica's name: `web` for the number 1, and `web.2` for 2. No service has a dot in its name,
- * and no valid host name ends with a dot and a number. So `web.2` cannot be confused with a service or a
- * host.
+ * Returns a replica's name, such as `web` for number 1 and `web.2` for number 2. A name like `web.2`
+ * can't be confused with a service or a host, because service names contain no dots, and no valid host
+ * name ends with a dot and a number.
  */
 export function replicaName(service: string, number: number): string {
   return number === 1 ? service : `${service}.${number}`
 }
 
-/** Returns 1 for `web`, and 2 for `web.2`. Undefined if no replica of the service can have this name. */
+/**
+ * Parses a replica's number from its name, such as 1 for `web` and 2 for `web.2`. Returns undefined if
+ * `name` isn't a valid replica name for the service.
+ */
 export function replicaNumber(service: string, name: string): number | undefined {
   if (!name.startsWith(service)) return undefined
   const number = name === service ? 1 : Number(name.slice(service.length + 1))
@@ -149,17 +175,24 @@ export function replicaNumber(service: string, name: string): number | undefined
   return isValid && replicaName(service, number) === name ? number : undefined
 }
 
+/** Returns the spec for the replica called `name`, based on the spec of the service's first replica. */
 export function replicaSpec(first: ServiceSpec, name: string): ServiceSpec {
   return name === first.name ? first : { ...first, name, replicaOf: first.name }
 }
 
-/** Returns the service's `oom_score_adj`. Undefined for HAProxy and keepalived, which keep the agent's. */
+/**
+ * Returns the service's `oom_score_adj`. The result is undefined for HAProxy and keepalived, which
+ * inherit the agent's score.
+ */
 export function oomScoreOf({ keepWhenChanged, ownsData }: ServiceSpec): number | undefined {
   if (keepWhenChanged === true) return undefined
   return ownsData === true ? OOM_SCORES.data : OOM_SCORES.replica
 }
 
-/** Returns a name for each volume that a service writes to, which is unique on this host. */
+/**
+ * Returns the names of the volumes that a service writes to. An application's volumes get their full
+ * names, so that each name is unique on this host.
+ */
 export function writtenVolumesOf(spec: ServiceSpec): readonly string[] {
   const { recordedVolumes, mounts, application } = spec
   const nameOf = ({ volume }: DataMount) =>
@@ -167,12 +200,18 @@ export function writtenVolumesOf(spec: ServiceSpec): readonly string[] {
   return recordedVolumes ?? writable(mounts).map(nameOf)
 }
 
-/** True if the kernel should limit the service. An application has limits with no setting. */
+/**
+ * Returns true if the kernel should enforce CPU or process limits on the service. An application's
+ * services always have limits, even if none are configured.
+ */
 export function hasLimits({ application, cpus, pids_limit }: ServiceSpec): boolean {
   return (application ?? cpus ?? pids_limit) !== undefined
 }
 
-/** True if the service uses a fixed port of the host, so two instances cannot run side by side. */
+/**
+ * Returns true if the service uses a fixed host port, which means that two instances cannot run side by
+ * side.
+ */
 export function hasFixedPort(spec: ServiceSpec): boolean {
   const { port, hasAutoPort, ports = [], public_ports = [] } = spec
   if (port !== undefined && hasAutoPort !== true) return true
@@ -180,8 +219,8 @@ export function hasFixedPort(spec: ServiceSpec): boolean {
 }
 
 /**
- * Returns the specification of a new instance, with all its ports of the host. The engine could choose
- * those of a container, but the firewall must know them before the start.
+ * Returns the spec for a new instance, with all of its host ports assigned. Docker could choose a
+ * container's host ports itself, but the firewall has to know them before the container starts.
  */
 export function withFreePorts(spec: ServiceSpec, freePort: () => number): ServiceSpec {
   const port = spec.hasAutoPort === true ? freePort() : spec.port
@@ -192,7 +231,10 @@ export function withFreePorts(spec: ServiceSpec, freePort: () => number): Servic
   return { ...spec, port, published }
 }
 
-/** Returns the port of this host where balancers reach a container. */
+/**
+ * Returns the host port on which load balancers reach a container, or `auto` if Muster should choose
+ * one. Returns undefined if the service has neither `pool` nor `register`.
+ */
 function hostPortOf({ port, pool, register, ports }: ServiceSettings): number | 'auto' | undefined {
   if (pool === undefined && register === undefined) return undefined
   const published = ports?.find(
@@ -202,7 +244,7 @@ function hostPortOf({ port, pool, register, ports }: ServiceSettings): number | 
 }
 
 /**
- * Returns the specification of a service that is not in the configuration, such as HAProxy.
+ * Creates a spec with default settings for a service that isn't in the configuration, such as HAProxy.
  */
 export function makeServiceSpec(
   name: string,
@@ -229,14 +271,14 @@ export const PRE_DEPLOY_SUFFIX = '.predeploy'
 export const RUN_SUFFIX = '.run'
 const PRE_DEPLOY_TIMEOUT_MS = 600_000
 /**
- * The suffix of the key of a second instance, which runs beside the first during a replacement. It
- * appears in file names such as `web.b.log`, but not in the service's name.
+ * The suffix that is added to the key of a second instance, which runs alongside the first during a
+ * replacement. It appears in file names such as `web.b.log`, but not in the service's name.
  */
 export const SECOND_SUFFIX = '.b'
 
 /**
- * Returns the specification for running a service's `pre_deploy` command. It has no port and no labels, so
- * it gets no requests.
+ * Returns the spec for running a service's `pre_deploy` command. The spec has no port and no labels, so
+ * that the command gets no requests.
  */
 export function preDeploySpecOf(spec: ServiceSpec): ServiceSpec {
   const { name, pre_deploy = [], image } = spec
@@ -261,7 +303,10 @@ export function preDeploySpecOf(spec: ServiceSpec): ServiceSpec {
   }
 }
 
-/** Returns the specification for one run of a scheduled service. With `on-failure`, a shim saves its exit status. */
+/**
+ * Returns the spec for one run of a scheduled service. It sets `restart.when` to `on-failure`, so that
+ * the command runs under a shim that saves its exit status.
+ */
 export function scheduledSpecOf(spec: ServiceSpec): ServiceSpec {
   const restart = { ...spec.restart, when: 'on-failure' } as const
   return {
@@ -276,8 +321,9 @@ export function scheduledSpecOf(spec: ServiceSpec): ServiceSpec {
 export type BeforeStep = NonNullable<ServiceSpec['before']>[number]
 
 /**
- * Returns the specification for running a step of `before`. A step with `as_root` gets neither the
- * service's directory nor its variables, because the application can often change them.
+ * Returns the spec for running one of a service's `before` steps. A step with `as_root` gets neither
+ * the service's working directory nor its environment variables, because the application can often
+ * modify them.
  */
 export function stepSpecOf(spec: ServiceSpec, { command, as_root }: BeforeStep): ServiceSpec {
   const { name, ignore_sigpipe } = spec
@@ -294,7 +340,10 @@ export function placeholderSpec(name: string): ServiceSpec {
   return makeServiceSpec(name, ['true'])
 }
 
-/** Returns undefined if the service is not announced to balancers. */
+/**
+ * Returns the endpoint to announce to load balancers, or undefined if the service has no pool or no
+ * port.
+ */
 export function endpointOf({ pool, port, weight }: ServiceSpec): ServiceEndpoint | undefined {
   return pool === undefined || port === undefined ? undefined : { pool, port, weight }
 }
@@ -312,12 +361,17 @@ export function transferLimitOf({ stop }: Pick<ServiceSpec, 'stop'>): number {
   return Math.max(stop.transfers ?? 300_000, stop.drain)
 }
 
-/** True if the service itself says when it is ready: by a line to a file descriptor, or by its health check. */
+/**
+ * Returns true if the service reports its own readiness, either by writing a line to a file descriptor
+ * or through its container health check.
+ */
 export function saysWhenReady({ ready: { fd, tcp, http }, healthcheck }: ServiceSpec): boolean {
   return (fd ?? healthcheck) !== undefined && tcp === undefined && http === undefined
 }
 
-/** Returns undefined if the service has no readiness probe. Then it is ready once it runs. */
+/**
+ * Returns the target of the service's readiness probe. Returns undefined if there is no port to probe.
+ */
 export function readinessOf(spec: ServiceSpec): ProbeTarget | undefined {
   const { ready, ip } = spec
   const port =
@@ -334,18 +388,21 @@ export function readinessOf(spec: ServiceSpec): ProbeTarget | undefined {
 }
 
 /**
- * Returns the variables of `env_file` and `env`. A later file overrides an earlier one, and `env`
- * overrides all files.
+ * Merges the environment variables from `env_file` and `env`. A later file overrides an earlier one,
+ * and `env` overrides all files.
  */
 export function variablesOf({ envFiles = [], env }: ServiceSpec): Record<string, string> {
   return Object.assign({}, ...envFiles.map(file => file.variables), env) as Record<string, string>
 }
 
-/** Returns the program and its arguments. A command that is one text runs in a shell. */
+/**
+ * Returns the program to run and its arguments. A command that is a single string is run by a shell.
+ */
 export function argvOf({ command }: Pick<ServiceSpec, 'command'>): readonly [string, ...string[]] {
   if (typeof command !== 'string') return command as [string, ...string[]]
   const line = command.trim()
-  const startsWithProgram = /^(?!(exec|eval|command|cd|export|\.)\s)["'\w./~-]+(\s|$)/.test(line) // unlike `A=1 program`
+  // False for a line such as `A=1 program`.
+  const startsWithProgram = /^(?!(exec|eval|command|cd|export|\.)\s)["'\w./~-]+(\s|$)/.test(line)
   const isOneCommand = !/[;&|\n`(){}]/.test(
     line.replace(/\\.|'[^']*'|"(?:\\.|[^"\\`(])*"|\$\{\w+\}/g, ''),
   )
@@ -353,22 +410,32 @@ export function argvOf({ command }: Pick<ServiceSpec, 'command'>): readonly [str
   return ['/bin/sh', '-c', startsWithProgram && isOneCommand ? `exec ${line}` : line]
 }
 
-/** True if this instance can start before the one that it replaces stops. */
+/**
+ * Returns true if an instance with this spec can start before the instance that it replaces has
+ * stopped.
+ */
 export function startsFirst(spec: ServiceSpec): boolean {
   const { image, port, hasAutoPort, ownsData, scale } = spec
   if (ownsData === true || hasFixedPort(spec)) return false
-  // A process without `port` can still listen on one. A container has its own network, and workers
-  // with `scale` run side by side anyway.
+  // A process may listen on a port even if `port` isn't set, so two instances could conflict. That
+  // isn't a concern for containers, which have their own network, or for workers with `scale`, which
+  // run side by side anyway.
   const hasNoPort = image !== undefined || (scale !== undefined && scale.max_per_host !== 1)
   return hasAutoPort === true || (hasNoPort && port === undefined)
 }
 
-/** True if only the weight, the stop settings, `scale`, `register` or `pre_deploy` differ. Such a change needs no restart. */
+/**
+ * Returns true if two specs differ only in settings that can change without a restart, such as
+ * `weight`, `stop`, `scale`, `register` and `pre_deploy`.
+ */
 export function canKeepRunning(a: ServiceSpec, b: ServiceSpec): boolean {
   return comparerOf(a)(b)
 }
 
-/** Each status compares two specifications. Without this cache, that was a third of a start with 100 services. */
+/**
+ * Caches the results of `isSameProcess`, because every status report compares two specs. Without the
+ * cache, these comparisons took a third of the startup time with 100 services.
+ */
 const comparerOf = memoize((a: ServiceSpec) => memoize((b: ServiceSpec) => isSameProcess(a, b)))
 
 function isSameProcess(a: ServiceSpec, b: ServiceSpec): boolean {
@@ -394,8 +461,8 @@ function isSameProcess(a: ServiceSpec, b: ServiceSpec): boolean {
 }
 
 /**
- * Hashes the settings that define a running process. Other versions of Muster compare their hash with
- * the saved one, so never change the input.
+ * Hashes the settings that define a running process. Never change what goes into the hash, because it
+ * is saved and later compared with hashes computed by other versions of Muster.
  */
 export function hashOf(spec: ServiceSpec): string {
   const { command, cwd, user, image } = spec

@@ -8,7 +8,10 @@ interface ServiceFacts {
   readonly nowMs: number
 }
 
-/** After this many recent restarts, only every 100th is logged. A crash loop would use up the quota of the agent's log. */
+/**
+ * After the first 20 recent restarts, only every 100th is logged. Otherwise, a crash loop would use up
+ * the size limit of the agent's log.
+ */
 const LOGGED_RESTARTS = { first: 20, every: 100 }
 
 /** Logs the state that a service has just entered, if an operator needs to know it. */

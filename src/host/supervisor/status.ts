@@ -15,35 +15,38 @@ export interface ServiceStatus {
   readonly name: string
   readonly owner: Owner
   readonly state: ServiceState
-  /** Undefined if nothing runs. */
+  /** Undefined if no instance is running. */
   readonly instance: Instance | undefined
   readonly pid: number | undefined
   /** Time of the last change of `state`, in milliseconds since 1970. */
   readonly since: number
   readonly reason: ServiceReason | undefined
-  /** Number of restarts by the restart policy. */
+  /** The number of times that the service was restarted automatically. */
   readonly restarts: number
   /** Number of restarts since the service last ran for ten minutes. */
   readonly recentRestarts: number
-  /** Number of runs in a row that were shorter than `restart.stable`. At least 1. */
+  /** The number of consecutive runs that were shorter than `restart.stable`, but at least 1. */
   readonly failures?: number
-  /** True for a replica that stops because the cluster no longer needs it. */
+  /** True if the replica is being stopped because the cluster no longer needs it. */
   readonly isSurplus?: boolean
   /**
    * Set if the instance's stop is not urgent. The longer timeouts of `gracefulStopOf` apply until this
    * signal aborts.
    */
   readonly gracePeriod?: AbortSignal | undefined
-  /** Set if the drain may wait for uploads and downloads after `stop.drain`, until this signal aborts. */
+  /**
+   * Set if the drain may continue past `stop.drain` to let uploads and downloads finish. That extra
+   * wait ends when this signal aborts.
+   */
   readonly transferPeriod?: AbortSignal | undefined
   /**
-   * True for a surplus replica that Muster stops on its own (urgency `unasked`). It becomes false when
-   * the stop is hurried.
+   * True for a surplus replica that Muster is stopping on its own initiative (urgency `unasked`). It
+   * becomes false if the stop is later made urgent.
    */
   readonly isUnasked?: boolean
-  /** True if an earlier agent started this instance. */
+  /** True if a previous agent started this instance. */
   readonly adopted: boolean
-  /** True if this instance has been ready, perhaps under an earlier agent. */
+  /** True if this instance has been ready at some point, possibly under a previous agent. */
   readonly wasReady?: boolean
   /** Set if the instance is outdated. It will be replaced (`changed`) or stopped (`gone`). */
   readonly difference: Difference | undefined
@@ -52,35 +55,47 @@ export interface ServiceStatus {
   /** The reason why the previous instance was replaced, if it was unhealthy. */
   readonly replaced?: ReplaceCause | undefined
   /**
-   * The memory use, if `mem_limit` looks too low: the instance has been near the limit since its start,
-   * or instances reach the limit repeatedly.
+   * The instance's memory use, set only if `mem_limit` looks too low. That is the case if the instance
+   * has been near the limit since it started, or if instances reach the limit repeatedly.
    */
   readonly tooLarge?: MemoryUse | undefined
   /** The specification of the running instance, or of the next one. */
   readonly spec: ServiceSpec
-  /** Undefined if the service is not announced to balancers. */
+  /** Undefined if the service is not announced to load balancers. */
   readonly endpoint: ServiceEndpoint | undefined
   /** The reason why the image for the next instance could not be pulled. */
   readonly successorProblem: string | undefined
-  /** The last 20 lines of this instance, or of the last one if none runs. */
+  /**
+   * The last 20 lines of output from the running instance, or from the previous instance if none is
+   * running.
+   */
   readonly lastLines: readonly string[]
-  /** Searches this instance's last lines for an error. It is a function because most readers don't need the search. */
+  /**
+   * Searches the instance's recent output for an error. This is a function rather than a value because
+   * most callers don't need the search.
+   */
   readonly findLoggedError?: (() => string | undefined) | undefined
-  /** The last failure, also if the service runs again. */
+  /** The most recent failure, which is kept even after the service is running again. */
   readonly failure: ServiceFailure | undefined
-  /** Set if the last readiness check has passed, but proves little, for example because it got a redirect. */
+  /**
+   * Set if the last readiness check passed but says little about the service, for example because it
+   * only received a redirect.
+   */
   readonly checkLimit?: CheckLimit | undefined
   readonly foreignListener?: ForeignListener | undefined
 }
 
-/** A process that listens on the port of an instance, but does not belong to it. */
+/** A process that listens on an instance's port, but doesn't belong to that instance. */
 export interface ForeignListener {
   readonly port: number
-  /** For example `nginx (pid 812)`. */
+  /** A description of the process, such as `nginx (pid 812)`. */
   readonly holder: string
 }
 
-/** Takes services out of traffic. Both functions never reject, and end early if `signal` aborts. */
+/**
+ * Takes services out of rotation. Neither method ever rejects, and both return early if `signal`
+ * aborts.
+ */
 export interface Drainer {
   /** Waits until the service's pool has enough servers without it. */
   waitForBudget(service: ServiceStatus, signal: AbortSignal): Promise<void>

@@ -95,7 +95,7 @@ test('HAProxy is not restarted if its command changes', () => {
   expect(nextSteps([haproxy('b')], [runs(haproxy('a'))], true)).toEqual([])
 })
 
-/** Simulates the next steps. `turn` decides which services become ready or end. */
+/** Simulates carrying out the next steps. `turn` decides which services finish starting or stopping. */
 function act(
   wanted: readonly ServiceSpec[],
   running: readonly ManagedService[],

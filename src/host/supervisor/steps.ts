@@ -2,7 +2,7 @@ import type { ReplaceCause } from './replacement.ts'
 import type { ServiceState } from './service-core.ts'
 import { canKeepRunning, type ServiceSpec, startsFirst, writtenVolumesOf } from './spec.ts'
 
-/** The facts about an instance that `nextSteps` decides by. */
+/** The properties of an instance on which `nextSteps` bases its decisions. */
 export interface ManagedService {
   /** The service's name, or `NAME.b` for a second instance with another port. */
   readonly key: string
@@ -15,39 +15,42 @@ export interface ManagedService {
    * True for a service that a configuration change has added or replaced, until it is ready.
    */
   readonly hasNewConfig: boolean
-  /** True if an operator has asked for a new instance. */
+  /** True if an operator has requested a restart. */
   readonly mustRestart: boolean
   /** Set if the instance is being replaced because it is unhealthy. */
   readonly replaceCause?: ReplaceCause | undefined
-  /** True if it has written data outside of its volumes, which its successor will get. */
+  /** True if the instance has written data outside of its volumes, which its successor will inherit. */
   readonly holdsData?: boolean
-  /** True while nobody knows whether an earlier agent has left it running. */
+  /** True while it is still unknown whether a previous agent left this instance running. */
   readonly isUnknown?: boolean
   /** True for a replica that the cluster no longer needs. */
   readonly isSurplus?: boolean
   /**
-   * The reason why the image for the next instance could not be pulled. Undefined if the pull has
-   * worked, or was not tried.
+   * Why the image for the next instance could not be pulled. Undefined if the pull succeeded or wasn't
+   * attempted.
    */
   readonly successorProblem?: string | undefined
 }
 
 /**
- * One step towards the wanted services. `key` is the `ManagedService.key` of the instance that the step
- * applies to.
+ * One step that brings the running services closer to the desired ones. `key` is the
+ * `ManagedService.key` of the instance that the step applies to.
  */
 export type Step =
   | { readonly kind: 'start' | 'stop' | 'remove'; readonly key: string }
-  /** Starts a new instance beside the outdated one, which has another port. */
+  /** Starts a new instance alongside the outdated one, on a different port. */
   | { readonly kind: 'start-beside'; readonly key: string }
-  /** The service starts when the outdated service `holder` has released the port. */
+  /** The service can't start until the outdated service `holder` has released the port. */
   | {
       readonly kind: 'wait-for-port'
       readonly key: string
       readonly port: number
       readonly holder: string
     }
-  /** The service starts when `holder`, which it replaces on a volume, has ended. */
+  /**
+   * The service can't start until `holder` has exited, because it replaces `holder` and uses the same
+   * volume.
+   */
   | { readonly kind: 'wait-for-volume'; readonly key: string; readonly holder: string }
   /** The outdated service keeps running, at least until the `unready` services are ready. */
   | { readonly kind: 'wait-for-ready'; readonly key: string; readonly unready: readonly string[] }
@@ -56,19 +59,23 @@ export type Step =
 export type Difference = 'changed' | 'gone'
 
 /**
- * Compares the managed services with the wanted ones, and returns the next steps.
- * - A service does not start while an outdated service uses the same port. Otherwise the
- *   readiness probe could reach the outdated service.
- * - A service does not start while one that it replaces on a volume runs. That one stops at once.
- * - Outdated services without traffic are stopped immediately. So are surplus replicas.
- * - With `port: auto`, a new instance starts first. The outdated one stops when that is ready.
- * - An unhealthy instance waits only for its own successor.
- * - Changed services with traffic are replaced one at a time. After that, services that are no
- *   longer wanted are stopped. Before each step, all new services must be ready. So a broken
- *   configuration stops at most one service.
- * @param canStopSafely if false, outdated services with traffic keep running
- * @param keepsRemoved if true, services that are no longer wanted keep running, unless another needs their port
- * @param writerFor see `replacedWriterOf`
+ * Compares the managed services with the desired ones, and returns the next steps to take.
+ * - A service doesn't start while an outdated service uses the same port, because the readiness probe
+ *   could otherwise reach the outdated service.
+ * - A service doesn't start while an instance that it replaces is still using one of its volumes. That
+ *   instance is stopped immediately.
+ * - Outdated services that get no traffic are stopped immediately, as are surplus replicas.
+ * - With `port: auto`, the new instance starts first, and the outdated instance stops once the new one
+ *   is ready.
+ * - An unhealthy instance only waits for its own successor.
+ * - Changed services that get traffic are replaced one at a time, and then the services that are no
+ *   longer wanted are stopped. All new services must be ready before each of these steps, so that a
+ *   broken configuration stops at most one service.
+ * @param canStopSafely if false, outdated services that get traffic keep running
+ * @param keepsRemoved if true, services that are no longer wanted keep running, unless another service
+ *   needs their port
+ * @param writerFor finds the instance that must exit before a service can use its volumes (see
+ *   `replacedWriterOf`)
  */
 export function nextSteps(
   wanted: readonly ServiceSpec[],
@@ -94,22 +101,24 @@ export function nextSteps(
     return mustStop ? [wait, { kind: 'stop', key: writer.key }] : [wait]
   })
   const waiting = startSteps.filter(({ kind }) => kind === 'wait-for-port').map(({ key }) => key)
-  // Excludes services that wait for a port. Otherwise the outdated service on that port would
-  // wait for them, and never stop.
+  // Leave out services that are waiting for a port. Otherwise, the outdated service on that port would
+  // wait for them to become ready, and would never stop.
   const unready = current
     .filter(({ key, hasNewConfig }) => hasNewConfig && !waiting.includes(key))
     .filter(({ state }) => state !== 'ready')
     .map(({ spec }) => spec.name)
 
-  // To replace a service, the supervisor removes it. It is missing until it is added again.
+  // The supervisor replaces a service by removing it and adding it again, so a missing service means
+  // that a replacement is in progress.
   const isOneMissing = wanted.some(({ name }) => !managed.some(({ spec }) => spec.name === name))
-  // Outdated services outside `withTraffic` are stopping, or a step below stops or removes
-  // them. The long drain of a hung instance holds up nobody if its successor runs beside it.
+  // An outdated service that isn't in `withTraffic` is either already stopping, or is stopped or
+  // removed by a step below. An unhealthy instance whose successor runs alongside it is ignored, so
+  // that its long drain doesn't delay other services.
   const isOneStopping = outdated
     .filter(({ replaceCause, spec }) => replaceCause === undefined || !startsFirst(spec))
     .some(service => !withTraffic.includes(service) && service.isSurplus !== true)
   const isStepRunning = unready.length > 0 || isOneStopping || isOneMissing
-  // One without an image must not hold up the others.
+  // Replace services whose new image could not be pulled last, so that they don't delay the others.
   const changed = withTraffic
     .filter(service => differenceOf(service) === 'changed')
     .toSorted(
@@ -140,9 +149,12 @@ export function nextSteps(
 }
 
 /**
- * Finds an instance that a service replaces on one of its volumes, under whatever name. A service that will go on
- * using the volume only shares it, as a worker shares SQLite with its server.
- * @param all the instances of this host
+ * Finds an instance that must exit before `spec` can start, because `spec` takes over one of its
+ * volumes. The instance may have a different name than `spec`.
+ *
+ * A service that will keep using the volume doesn't count, because it merely shares the volume, as a
+ * worker shares a SQLite database with its server.
+ * @param all all instances on this host
  */
 export function replacedWriterOf(
   spec: ServiceSpec,

@@ -2,7 +2,10 @@ import { expect, test } from 'vitest'
 import { service } from './schema.ts'
 import { nextTimeOf } from './times.ts'
 
-/** Returns the next times after one, in UTC. */
+/**
+ * Returns the first `count` times after `after` at which the schedule is due. Both `after` and the
+ * results are in UTC.
+ */
 function timesAfter(after: string, schedule: string, timezone: string, count: number): string[] {
   let ms = Date.parse(`${after}Z`)
   return Array.from({ length: count }, () => {

@@ -1,4 +1,4 @@
-/** Reads a `schedule`, and finds its times. Pure. */
+/** Parses a service's `schedule` and computes when it is due. This file does no I/O. */
 import { Cron } from 'croner'
 import { messageOf } from '../../base/tools/index.ts'
 
@@ -6,15 +6,17 @@ const SCHEDULE_RULE = 'must be a cron expression with five fields, such as "0 3 
 const HOUR_MS = 3_600_000
 /** No time zone changes its offset twice within this time. */
 const DAY_MS = 86_400_000
-/** The start of a day, for questions about a schedule that do not depend on the date. */
+/** An arbitrary fixed date, used to validate schedules and time zones. */
 const ANY_DAY_MS = Date.UTC(2026, 0, 1)
 
 const zoneFormats = new Map<string, Intl.DateTimeFormat>()
 
+/** Returns an error message if `schedule` isn't a usable cron expression, or undefined if it is. */
 export function scheduleProblem(schedule: string): string | undefined {
   if (/^(CRON_)?TZ=/.test(schedule))
     return 'must not include a time zone. Use the timezone setting instead'
-  // The library would also take a date, and a field for the year.
+  // Check the format first, because the cron library would also accept a date, or an extra field for
+  // the year.
   if (!/^(@[a-z]+|[\w*,/#-]+( +[\w*,/#-]+){4,5})$/.test(schedule)) return SCHEDULE_RULE
   try {
     return nextTimeOf(schedule, 'UTC', ANY_DAY_MS) === undefined ? 'never matches any date' : undefined
@@ -32,11 +34,14 @@ export function isTimeZone(name: string): boolean {
 }
 
 /**
- * Returns the first time of a schedule after `afterMs`. A local time that does not exist comes at the end of the
- * gap. One that exists twice comes once, unless the schedule has all hours.
+ * Returns the first time after `afterMs` at which the schedule is due, or undefined if there is none.
+ *
+ * If the clocks go forward and skip a scheduled time, it is due at the end of the gap. If the clocks go
+ * back and repeat a scheduled time, it is due only once, unless the schedule matches every hour.
  */
 export function nextTimeOf(schedule: string, timezone: string, afterMs: number): number | undefined {
-  const cron = new Cron(schedule, { utcOffset: 0 }) // it gets local times as if they were UTC
+  // Local times are passed to the library as if they were UTC.
+  const cron = new Cron(schedule, { utcOffset: 0 })
   const nextLocal = (localMs: number) => cron.nextRun(new Date(localMs))?.getTime()
   const offsetAt = (ms: number) => offsetMsAt(timezone, ms)
   const hasAllHours = /(^@hourly|\*( +\S+){3})$/.test(schedule)
@@ -50,7 +55,10 @@ export function nextTimeOf(schedule: string, timezone: string, afterMs: number):
   return localMs && firstMomentOf(localMs, offsetAt)
 }
 
-/** Returns the first moment at which the clocks of a zone show a local time, or a later one. */
+/**
+ * Converts a local time to the first moment at which the time zone's clocks show that time or a later
+ * one.
+ */
 function firstMomentOf(localMs: number, offsetAt: (ms: number) => number): number {
   const [before, after] = [offsetAt(localMs - DAY_MS), offsetAt(localMs + DAY_MS)]
   if (offsetAt(localMs - before) === before) return localMs - before
@@ -59,9 +67,12 @@ function firstMomentOf(localMs: number, offsetAt: (ms: number) => number): numbe
   return ms
 }
 
-/** @throws RangeError for an unknown zone */
+/**
+ * Returns the time zone's offset from UTC at the moment `ms`, in milliseconds.
+ * @throws RangeError if the time zone is unknown
+ */
 function offsetMsAt(timeZone: string, ms: number): number {
-  if (timeZone === 'UTC') return 0 // `Intl` would load its tables into the agent
+  if (timeZone === 'UTC') return 0 // Avoid `Intl`, which would load its tables into the agent's memory.
   const format =
     zoneFormats.get(timeZone) ?? new Intl.DateTimeFormat('en', { timeZone, timeZoneName: 'longOffset' })
   zoneFormats.set(timeZone, format)

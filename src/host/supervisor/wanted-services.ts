@@ -3,14 +3,14 @@ import { type Owner, replicaName, replicaNumber, replicaSpec, type ServiceSpec }
 import { type Difference, differenceFrom } from './steps.ts'
 
 /**
- * The services that this host should run. Each owner provides a list of services. A service with `scale`
- * does not run itself: it is a template for the replicas that `addReplica` adds. A service with `schedule`
- * has no instance at all.
+ * The services that this host should run, grouped by owner. A service with `scale` doesn't run itself,
+ * but is a template for the replicas that `addReplica` adds. A service with `schedule` has no
+ * long-running instance.
  */
 export class WantedServices {
   /**
-   * True after the configuration has gained or lost a service with `scale`. Removed services then keep
-   * running, because their successors may start on other hosts.
+   * Becomes true when a service with `scale` is added to or removed from the configuration. Removed
+   * services then keep running, because their successors may start on other hosts.
    */
   keepsRemoved = false
   readonly #configured = new Map<Owner, readonly ServiceSpec[]>()
@@ -18,7 +18,10 @@ export class WantedServices {
   readonly #wanted = new Map<Owner, readonly ServiceSpec[]>()
   /** The names of the wanted replicas of all services with `scale`. */
   readonly #replicas = new Set<string>()
-  /** The replicas of an earlier agent. They are adopted if they run, but not started. */
+  /**
+   * The replicas that a previous agent recorded. They are adopted if they are still running, but are
+   * not started otherwise.
+   */
   readonly #recordedReplicas = new Set<string>()
 
   /** Returns the owners for which `set` has been called. */
@@ -26,12 +29,15 @@ export class WantedServices {
     return [...this.#wanted.keys()]
   }
 
-  /** Returns an owner's list, with templates. */
+  /**
+   * Returns an owner's services as they were configured, including the templates of services with
+   * `scale`.
+   */
   configured(owner: Owner): readonly ServiceSpec[] {
     return this.#configured.get(owner) ?? []
   }
 
-  /** Returns an owner's list, with replicas in place of their templates. */
+  /** Returns the services that should run for an owner, with each template replaced by its replicas. */
   of(owner: Owner): readonly ServiceSpec[] {
     return this.#wanted.get(owner) ?? []
   }
@@ -41,10 +47,10 @@ export class WantedServices {
   }
 
   /**
-   * Replaces an owner's list of services. If a service gains `scale`, its instances (`web`, `web.2` …)
-   * become its replicas. So that change restarts nothing.
-   * @param running the names of the owner's instances, without surplus replicas
-   * @param recorded the names of the instances of an earlier agent
+   * Replaces an owner's list of services. If `scale` is added to a service, its existing instances
+   * (`web`, `web.2` and so on) become its replicas, so that the change doesn't restart anything.
+   * @param running the names of the owner's instances, excluding surplus replicas
+   * @param recorded the names of the instances that a previous agent recorded
    */
   set(
     owner: Owner,
@@ -95,8 +101,8 @@ export class WantedServices {
   }
 
   /**
-   * Returns true if an earlier agent has recorded this replica, and forgets it. So a second call returns
-   * false.
+   * Returns true if a previous agent recorded this replica. The replica is then forgotten, so a second
+   * call returns false.
    */
   takeRecordedReplica(name: string): boolean {
     return this.#recordedReplicas.delete(name)
@@ -126,7 +132,10 @@ export class WantedServices {
   }
 }
 
-/** Each status of each service looks up its wanted specification. */
+/**
+ * Indexes specs by name. The index is cached because every status report of every service looks up the
+ * service's spec.
+ */
 const byName = memoize((specs: readonly ServiceSpec[]) => new Map(specs.map(spec => [spec.name, spec])))
 
 function templatesIn(specs: readonly ServiceSpec[]): string[] {

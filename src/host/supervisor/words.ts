@@ -4,8 +4,8 @@ import { split } from 'shlex'
 const QUOTED = /'[^']*'|"(?:\\[^]|[^"\\])*"|\\[^]|\$/g
 
 /**
- * Splits the command line of a container into words, as a shell does. Replaces no variables.
- * @throws if a quote is open, or the line ends with a backslash. The schema refuses such a line
+ * Splits a container's command line into words as a shell would, but without expanding variables.
+ * @throws if a quote isn't closed, or if the line ends with a backslash. The schema rejects such lines.
  */
 export function wordsOf(command: string | readonly string[]): readonly string[] {
   if (typeof command !== 'string') return command
@@ -13,8 +13,9 @@ export function wordsOf(command: string | readonly string[]): readonly string[] 
 }
 
 /**
- * Escapes one match of `QUOTED`, so that the library `shlex` reads it as Compose and `sh` do. For
- * example, they keep the `$` of `$'…'`, but `shlex` would read that as a Bash string.
+ * Escapes one match of `QUOTED`, so that the `shlex` library parses it in the same way as Compose and
+ * `sh`. For example, Compose and `sh` keep the `$` in `$'…'`, whereas `shlex` would treat it as Bash's
+ * quoting syntax.
  */
 function forShlex(part: string): string {
   if (part === '$') return '\\$'

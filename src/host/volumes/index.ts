@@ -1,10 +1,13 @@
 /**
- * volumes: owns the data of applications on this host (docs/decisions/0073). It promises three things.
+ * Manages the data of the applications on this host (docs/decisions/0073). The module makes three
+ * guarantees:
  *
- * - Contents change in one way, by `Replacement`: stage, verify, commit. What a commit replaces stays as a snapshot.
- * - Root never opens a path inside an application's files. `AppDirectory` hides the path, and `runConfined` is the only
- *   way to work on it.
- * - Nothing starts on a lost volume. `Volumes.open` throws, and `VolumeGuard` asks it before each start.
+ * - A volume's contents are only ever replaced through `Replacement`, which stages, verifies and
+ *   commits the new contents. The old contents are kept as a snapshot.
+ * - Root never opens a path inside an application's files. `AppDirectory` hides the path, so
+ *   `runConfined` is the only way to work on those files.
+ * - No service starts on a volume whose data is lost. `Volumes.open` throws for such a volume, and
+ *   `VolumeGuard` calls it before every start.
  */
 export {
   AppDirectory,

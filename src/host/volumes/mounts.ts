@@ -1,4 +1,7 @@
-/** Reads a container's `volumes`, and detects which of them belong to a database server. Pure. */
+/**
+ * Parses a container's `volumes` setting, and detects which volumes belong to a database server. This
+ * file does no I/O.
+ */
 import { createHash } from 'node:crypto'
 import { posix } from 'node:path'
 import type { Engine } from './schema.ts'
@@ -16,13 +19,19 @@ export interface Mount {
   readonly options: readonly string[]
 }
 
-/** A service's use of a volume. A release stores these, so that hosts neither parse nor detect anything. */
+/**
+ * Describes how a service uses a volume. These are stored in the release, so that hosts don't have to
+ * parse `volumes` or detect database servers themselves.
+ */
 export interface DataMount extends Omit<Mount, 'options'> {
-  /** `files`, unless this service is the volume's database server. */
+  /**
+   * The kind of database server that this service runs on the volume, or `files` if it isn't the
+   * volume's database server.
+   */
   readonly engine: Engine
 }
 
-/** The settings that detection reads. */
+/** The service settings that `detectDataMounts` needs. */
 export interface MountSettings {
   readonly image?: string | undefined
   readonly command?: string | readonly string[] | undefined
@@ -32,16 +41,22 @@ export interface MountSettings {
   readonly env?: unknown
 }
 
-/** These host paths have sockets, devices and settings, but no data. */
+/** Matches host paths that contain sockets, devices or system settings rather than data. */
 const SYSTEM_PATH = /^\/((var\/)?run|dev|proc|sys|etc\/(localtime|timezone))(\/|$)/
-/** Where the usual images of PostgreSQL, MySQL, MariaDB, MongoDB and Redis keep their files. */
+/**
+ * Matches the directories in which the common images of PostgreSQL, MySQL, MariaDB, MongoDB and Redis
+ * store their data.
+ */
 const SERVER_DIRECTORY =
   /^\/(var\/lib\/(postgresql(\/data|\/\d+\/\w+)?|mysql)|data\/db|bitnami\/(postgresql|mysql|mariadb|mongodb|redis)(\/data)?)$/
 const SERVER_COMMAND =
   /^$|^-|(^|(-c|exec|&&|;|\.sh) +["']?)(\S*\/)?(postgres|mysqld|mariadbd|mongod|(redis|valkey)-server)\b/
 const SERVER_AT_END =
   /(?<=(?:^|&&|;|(?<!\\)\n)\s*)(?=(?:\S*\/)?(?:postgres|mysqld|mariadbd|mongod|(?:redis|valkey)-server)(?: (?:\\\n|[^;&|\n])*)?\s*$)/
-/** The usual images read these environment variables only when they create a database. */
+/**
+ * Matches the environment variables that the common database images read only when they create a new
+ * database.
+ */
 const CREDENTIAL =
   /^(POSTGRES|MYSQL|MARIADB|MONGO_INITDB)_(ROOT_)?(PASSWORD|USER|USERNAME|DB|DATABASE)$/
 
@@ -49,7 +64,7 @@ export function parseMount(line: string): Mount {
   const [volume = '', target = '', flags] = line.split(':')
   const options = flags?.split(',') ?? []
   return {
-    // A leading `./` is what makes a relative path a bind mount.
+    // Don't normalize a relative path, because its leading `./` is what marks it as a bind mount.
     volume: volume.startsWith('.') ? volume : plainPath(volume),
     target: plainPath(target),
     isReadOnly: options.includes('ro'),
@@ -66,8 +81,10 @@ export function isBindMount(volume: string): boolean {
 }
 
 /**
- * Returns the mounts of a container that can hold data. The setting `engine` overrides what is detected. It applies to
- * the mounts that look like a database's, or to all writable mounts if none does.
+ * Returns the mounts of a container that can hold data, each with its detected database engine.
+ *
+ * The `engine` setting overrides the detection. It applies to the mounts that were detected as a
+ * database's or, if there are none, to all writable mounts.
  */
 export function detectDataMounts(settings: MountSettings): DataMount[] {
   const mounts = (settings.volumes ?? [])
@@ -93,7 +110,11 @@ export function isDumped(engine: Engine | undefined): engine is 'postgres' | 'my
   return engine === 'postgres' || engine === 'mysql'
 }
 
-/** Makes a database server replace the shell that starts it. A shell doesn't forward the stop signal, so Redis would lose its unsaved data. */
+/**
+ * Adds `exec` before the database server in an `sh -c` command, so that the server replaces the shell.
+ * A shell doesn't forward the stop signal, which would make Redis lose its unsaved data. Other commands
+ * are returned unchanged.
+ */
 export function withExec(words: readonly string[]): readonly string[] {
   const [shell = '', option = '', script = '', ...others] = words
   if (!/(^|\/)(ba|da|a)?sh$/.test(shell) || !/^-\w*c$/.test(option)) return words
@@ -101,8 +122,10 @@ export function withExec(words: readonly string[]): readonly string[] {
 }
 
 /**
- * Returns SHA-256 digests of the environment variables whose change would not reach an existing database.
- * @param secrets the contents of the container's secret files, by path. The images also read NAME from the file in NAME_FILE
+ * Returns SHA-256 digests of a database's credential variables, keyed by variable name. Changing these
+ * environment variables has no effect on a database that already exists.
+ * @param secrets the contents of the container's secret files, keyed by path. They are needed because
+ *   the images also read a variable `NAME` from the file given in `NAME_FILE`.
  */
 export function credentialsOf(
   settings: MountSettings,

@@ -1,4 +1,4 @@
-/** The formats of the files in which a host describes one application's volumes and snapshots. */
+/** The formats of the files in which a host records an application's volumes and snapshots. */
 import * as z from 'zod'
 
 /**
@@ -11,11 +11,14 @@ export const Engine = z.enum(
 )
 export type Engine = z.output<typeof Engine>
 
-/** Tells a directory from a new one at the same path. `born` is its creation time, or `0` if the file system has none. */
+/**
+ * Identifies a directory, so that it can be distinguished from a new directory at the same path. `born`
+ * is the creation time, or `0` if the file system doesn't record it.
+ */
 export const Identity = z.object({ born: z.string(), inode: z.string() })
 export type Identity = z.output<typeof Identity>
 
-/** A pulled image that a service has run on a volume's present contents. */
+/** A pulled image that a service has run on a volume's current contents. */
 export const VolumeImage = z.object({
   service: z.string(),
   name: z.string(),
@@ -27,10 +30,13 @@ export type VolumeImage = z.output<typeof VolumeImage>
 export const VolumeRecord = z.object({
   name: z.string(),
   identity: Identity,
-  /** True once a database server has had files here. From then on, an empty volume counts as lost. */
+  /**
+   * True once a database server has stored files in the volume. From then on, the volume counts as lost
+   * if it is empty.
+   */
   hadData: z.boolean().default(false),
   images: z.array(VolumeImage).default([]),
-  /** The result of `credentialsOf` for the database server that ran here last. */
+  /** The result of `credentialsOf` for the database server that last ran on this volume. */
   credentials: z.record(z.string(), z.string()).optional(),
   /** The sequence number of the volume's last snapshot. */
   sequence: z.int().default(0),
@@ -40,10 +46,11 @@ export type VolumeRecord = z.output<typeof VolumeRecord>
 /**
  * Why Muster keeps a directory as a snapshot:
  * - `replaced`: a restore, import, move or upgrade replaced these contents.
- * - `image-change`: a new image got a copy of these contents. The last two of each volume are kept.
+ * - `image-change`: a new database image was started on a copy of these contents. The last two such
+ *   snapshots of each volume are kept.
  * - `removed`: the application was removed.
  * - `set-aside`: a service wrote this data outside its volumes.
- * - `scratch`: a service wrote these caches, logs and temporary files. They are kept for a week.
+ * - `scratch`: caches, logs and temporary files that a service wrote. They are kept for a week.
  */
 export const Reason = z.enum(['replaced', 'image-change', 'removed', 'set-aside', 'scratch'])
 export type Reason = z.output<typeof Reason>
@@ -52,7 +59,7 @@ export type Reason = z.output<typeof Reason>
 export const DirectorySnapshot = z.object({
   id: z.hex().length(64),
   volume: z.string(),
-  /** 0 if no completed deploy used these files as a volume. */
+  /** The volume's generation, or 0 if no completed deploy used these files as a volume. */
   generation: z.int(),
   sequence: z.int(),
   atMs: z.int(),
@@ -60,27 +67,36 @@ export const DirectorySnapshot = z.object({
   reason: Reason,
   /** The image of the database server that wrote these files. */
   image: z.string().optional(),
-  /** For the reason `removed`: the number of the deploy that removed the application. */
+  /** If `reason` is `removed`, the number of the deploy that removed the application. */
   removal: z.int().optional(),
 })
 export type DirectorySnapshot = z.output<typeof DirectorySnapshot>
 
-/** Files that a replica wrote outside its volumes, and that a commit brought into one. */
+/** Files that a replica wrote outside its volumes, and that a commit moved into a volume. */
 export const MovedFiles = z.object({ replica: z.string(), paths: z.array(z.string()).readonly() })
 export type MovedFiles = z.output<typeof MovedFiles>
 
-/** A commit that has begun, and that is neither final nor undone. */
+/** A commit that has started, but hasn't been finalized or undone yet. */
 export const PendingCommit = z.object({
-  /** The number of the deploy that stopped the application. The commit is final once a later deploy has recorded it. */
+  /**
+   * The number of the deploy that stopped the application. The commit is final once a later deploy has
+   * recorded it.
+   */
   stop: z.int(),
   /** The ID of the release that the new contents are for. */
   release: z.string(),
-  /** `path` is absent if the volume keeps its directory. `next` is its record after the commit. */
+  /**
+   * The volumes in the commit. `path` is the directory that is replaced, and is absent if the volume
+   * keeps its directory. `next` is the volume's record after the commit.
+   */
   volumes: z.array(z.object({ path: z.string().optional(), next: VolumeRecord })),
   movedFiles: z.array(MovedFiles).readonly(),
 })
 export type PendingCommit = z.output<typeof PendingCommit>
 
-/** The contents of `records.json`. One file has all records, so that one write commits several volumes. */
+/**
+ * The contents of `records.json`. All records are kept in one file, so that a single write can commit
+ * several volumes atomically.
+ */
 export const Records = z.object({ volumes: z.array(VolumeRecord), commit: PendingCommit.optional() })
 export type Records = z.output<typeof Records>

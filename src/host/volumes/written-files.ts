@@ -1,15 +1,21 @@
-/** Sorts the files that a service wrote outside its volumes. Pure. */
+/**
+ * Classifies the files that a service wrote outside its volumes, and groups those that are data. This
+ * file does no I/O.
+ */
 import { groupBy } from '../../base/tools/index.ts'
 import { isWithin } from './mounts.ts'
 
-/** A directory or a single file with data. */
+/** A directory or single file in which a service wrote data outside its volumes. */
 export interface WrittenPath {
   readonly path: string
-  /** One of its files: a database if it has one. */
+  /** One of the files at this path, preferably a database. */
   readonly example: string
-  /** The size of the files that the search measured, which may not be all of them. */
+  /** The total size of the files that were measured, which may not be all of the files at this path. */
   readonly bytes?: number | undefined
-  /** A `file` is in a directory that also has code. A `volume` is an image's own `VOLUME`. */
+  /**
+   * What `path` refers to. `file` is a single file in a directory that also contains code, `folder` is
+   * a whole directory, and `volume` is a `VOLUME` that the image declares.
+   */
   readonly kind: 'file' | 'folder' | 'volume'
 }
 
@@ -17,40 +23,56 @@ export interface WrittenGroup extends WrittenPath {
   readonly files: readonly string[]
 }
 
-/** The paths that a service's settings name. */
+/** The paths that a service's settings declare as data or as ephemeral. */
 export interface NamedPaths {
-  /** Every file below these paths is data, and belongs to the first of them that contains it. */
+  /**
+   * Every file below these paths counts as data, and is grouped under the first path that contains it.
+   */
   readonly kept: readonly string[]
   readonly ephemeral: readonly string[]
 }
 
 /**
- * - `data` stops a deploy.
- * - `scratch` looks like a cache, a log or a temporary file. It doesn't stop a deploy, but is kept for a week.
- * - `ephemeral` may be deleted, because the operator said so.
+ * How a file that a service wrote outside its volumes is treated:
+ * - `data` blocks a deploy.
+ * - `scratch` looks like a cache, a log or a temporary file. It doesn't block a deploy, but is kept for
+ *   a week.
+ * - `ephemeral` may be deleted, because the operator listed it in the `ephemeral` setting.
  */
 export type FileClass = 'data' | 'scratch' | 'ephemeral'
 
-/** An application's own `tmp` is not in this list, because Strapi and AdonisJS keep data there. */
+/**
+ * Patterns for caches, logs and temporary files. An application's own `tmp` directory is deliberately
+ * missing, because Strapi and AdonisJS store data there.
+ */
 const SCRATCH = [
   /(^|\/)([._]?caches?|__pycache__|node_modules)(\/|$)/i,
   /\.(log(\.\d+)?(\.gz)?|pid|sock|pyc|(?<=[^/]\.)te?mp|cache|tsbuildinfo)$/i,
   /^\/((var\/)?(run|lock|tmp)|dev|var\/lib\/(nginx|php\/sessions))(\/|$)/,
   /(^|\/)logs?(\/|$)/i,
-  // What Rails, CakePHP and Tomcat keep in their own temporary directory.
+  // The files that Rails, CakePHP and Tomcat keep in their own temporary directories.
   /(^|\/)(tmp\/(pids|sockets|sessions|restart\.txt)|tomcat\/temp)(\/|$)/,
   // The caches of frameworks and package managers.
   /(^|\/)(storage\/framework|\.next|\.nuxt|\.npm|\.yarn|\.bundle|\.?venv|\.pm2|\.pki|\.fontconfig)(\/|$)/,
   /(^|\/)\.config\/([\w-]+-nodejs|configstore|psysh|chromium|google-chrome)(\/|$)/,
   /(^|\/)\.(\w+_history|lesshst|viminfo|wget-hsts|mongodb)(\/|$)/,
 ]
-/** Databases that are not SQLite, such as those of H2 and bbolt, have these names too. */
+/**
+ * Matches the file extensions of databases. Besides SQLite, databases such as H2 and bbolt use them
+ * too.
+ */
 const DATABASE_NAME = /\.(db|sqlite3?)$/i
 const TEMPORARY_OR_LOGS = /(^\/(var\/)?tmp|(^|\/)logs?)\//i
-/** An application can nest directories thousands of levels deep, and no operator would name such a path. */
+/**
+ * The maximum directory depth at which files are grouped. An application can nest directories thousands
+ * of levels deep, but no operator would configure such a path.
+ */
 const DEPTH_MAX = 16
 
-/** Classifies a file by its path alone. A file with a SQLite header is data even if this returns `scratch`. */
+/**
+ * Classifies a file by its path alone. Callers must treat a file with a SQLite header as data, even if
+ * this returns `scratch`.
+ */
 export function classifyPath(path: string, { kept, ephemeral }: NamedPaths): FileClass {
   if (kept.some(directory => isWithin(directory, path))) return 'data'
   const main = mainFileOf(path)
@@ -59,12 +81,15 @@ export function classifyPath(path: string, { kept, ephemeral }: NamedPaths): Fil
   return SCRATCH.some(rule => rule.test(path)) && !isDatabase ? 'scratch' : 'data'
 }
 
-/** Chooses one of the directories above a file, which are listed from the top. Returns undefined if each has code. */
+/**
+ * Chooses the directory under which a file is grouped, given its parent directories from the outermost
+ * to the innermost. Returns undefined if all of them contain code.
+ */
 export type DirectoryChooser = (directories: readonly string[]) => string | undefined
 
 /**
- * Groups the data among some files by the paths that an operator would name. A group of the kind `folder` stands for
- * everything below it, whatever the names are.
+ * Selects the files that are data, and groups them by the paths that an operator would list in the
+ * settings. A group of kind `folder` covers everything in that directory, regardless of the file names.
  * @param databases the files that have a SQLite header
  */
 export function groupData(
@@ -87,7 +112,10 @@ export function groupData(
   })
 }
 
-/** Sorts what a person would miss most to the front: databases, and then the largest files. */
+/**
+ * A comparator that sorts the data that users would miss most to the front: databases first, then by
+ * descending size.
+ */
 export function compareImportance(
   a: Pick<WrittenPath, 'example' | 'bytes'>,
   b: Pick<WrittenPath, 'example' | 'bytes'>,
@@ -96,13 +124,18 @@ export function compareImportance(
   return rank(b) - rank(a) || (b.bytes ?? 0) - (a.bytes ?? 0)
 }
 
-/** Lists the directories above a path, from the top, but at most `DEPTH_MAX` of them. */
+/**
+ * Lists the parent directories of a path, starting with the outermost, up to a maximum of `DEPTH_MAX`.
+ */
 export function directoriesAbove(path: string): string[] {
   const names = path.split('/', DEPTH_MAX + 1).slice(0, -1)
   return names.map((_, index) => names.slice(0, index + 1).join('/')).filter(Boolean)
 }
 
-/** SQLite keeps its newest writes in a file next to the database. */
+/**
+ * Strips a `-wal`, `-shm` or `-journal` suffix, so that the files in which SQLite keeps recent writes
+ * are treated like their database.
+ */
 function mainFileOf(path: string): string {
   return path.replace(/(?<=[^/])-(wal|shm|journal)$/, '')
 }

@@ -1,7 +1,10 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
-/** A file that tells the next agent that this one announced its stop. Losing it only makes alerts come sooner. */
+/**
+ * A marker file that tells the next agent that the previous agent announced its stop. If the file is
+ * lost, the only consequence is that alerts are raised sooner.
+ */
 export class StopMarker {
   readonly #path: string
 
@@ -15,7 +18,10 @@ export class StopMarker {
     } catch {} // the disk may be full
   }
 
-  /** Deletes the file. @returns true if it existed */
+  /**
+   * Deletes the marker file.
+   * @returns true if the file existed
+   */
   take(): boolean {
     try {
       rmSync(this.#path)
@@ -26,7 +32,10 @@ export class StopMarker {
   }
 }
 
-/** Returns how long the agent's main thread has waited for a CPU so far, in ms. It is 0 if the kernel doesn't say. */
+/**
+ * Returns the total time in milliseconds that the agent's main thread has spent waiting for a CPU, or 0
+ * if the kernel doesn't report it.
+ */
 export function readCpuWaitMs(): number {
   try {
     return Number(readFileSync('/proc/self/schedstat', 'utf8').split(' ')[1]) / 1e6 || 0

@@ -1,6 +1,9 @@
 import { JobQueue, writeFileAtomic } from '../../../base/tools/index.ts'
 
-/** Serf's `-tags-file`. Keeps tags that were set at run time, for the agent's next start. */
+/**
+ * The equivalent of Serf's `-tags-file`. It saves the tags that were set at run time, so that they
+ * survive a restart of the agent.
+ */
 export class TagsFile {
   readonly #path: string
   readonly #writes = new JobQueue()
@@ -10,15 +13,18 @@ export class TagsFile {
   }
 
   /**
-   * Replaces the file with these tags.
-   * @throws the system's error. Then the file is unchanged
+   * Atomically replaces the file's contents with these tags.
+   * @throws the system's error if writing fails, in which case the file is unchanged
    */
   write(tags: Readonly<Record<string, string>>): Promise<void> {
     return this.#writes.run(() => writeFileAtomic(this.#path, encodeTagsFile(tags)))
   }
 }
 
-/** Writes the same bytes as Serf, which uses Go's JSON: sorted keys and escaped HTML. */
+/**
+ * Formats the tags exactly as Serf does. Serf uses Go's JSON encoder, which sorts the keys and escapes
+ * HTML characters.
+ */
 export function encodeTagsFile(tags: Readonly<Record<string, string>>): string {
   const entries = Object.entries(tags).sort(([a], [b]) =>
     Buffer.compare(Buffer.from(a), Buffer.from(b)),

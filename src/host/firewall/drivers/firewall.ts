@@ -43,18 +43,24 @@ import {
   tableText,
 } from '../table.ts'
 
-/** The pause between two looks at the table and at the UDP ports. */
+/** The interval between two checks of the nftables table and of the UDP ports in use. */
 const CHECK_MS = 2_000
-/** The port of a server stays reserved this long after its end. Balancers may still send requests there. */
+/**
+ * How long a server's port stays reserved after the server exits, because load balancers may still send
+ * requests to it.
+ */
 const RESERVED_MS = 10_000
-/** Another program's UDP port stays open this long after it was seen. A listing misses sockets while others close. */
+/**
+ * How long another program's UDP port stays open after it was last seen. The grace period is needed
+ * because the kernel's socket list can miss a socket while other sockets are closing.
+ */
 const SEEN_MS = 60_000
-/** The most ports that an alert names. */
+/** The maximum number of ports listed in an alert. */
 const NAMED_PORTS_MAX = 20
 
 /**
- * The file is also written while the firewall is off. So a restart that switches it on cuts no member
- * off.
+ * The contents of `firewall.json`. The file is written even while the firewall is disabled, so that a
+ * restart that enables the firewall doesn't block any member.
  */
 const Saved = z.object({
   mayHaveTable: z.boolean(),
@@ -71,18 +77,27 @@ type Saved = z.output<typeof Saved>
 interface FirewallConfig {
   readonly stateDir: string
   readonly runDir: string
-  /** The time for which an earlier agent's member is let in, if it does not appear in the cluster. */
+  /**
+   * How long to keep allowing a member that the previous agent saved, if that member doesn't reappear
+   * in the cluster.
+   */
   readonly forgetAfterMs: number
   /** True if this agent announces all its servers to Traefik. */
   readonly feedsTraefik: boolean
 }
 
-/** The facts that the table is made from. */
+/** The inputs from which the firewall rules are generated. */
 interface Sources {
   settings(): FirewallSettings
-  /** Returns the specifications of the configured services, and of all instances, also if they are about to start. */
+  /**
+   * Returns the specs of the configured services and of all instances, including instances that are
+   * about to start.
+   */
   services(): readonly ServiceSpec[]
-  /** Maps the users of all applications and of their builds to the application, also before its first release. */
+  /**
+   * Returns a map from the system users of each application and its builds to the application's name.
+   * It includes applications that have no release yet.
+   */
   users(): ReadonlyMap<string, string>
   /** Returns the ports of the instances that are ready. */
   readyPorts(): readonly number[]
@@ -90,26 +105,38 @@ interface Sources {
   members(): readonly SerfMember[]
 }
 
-/** Keeps the table as the sources want it. No method rejects: a failure becomes an alert. */
+/**
+ * Keeps the nftables table in sync with `sources`. Its methods never reject: failures are reported as
+ * alerts instead.
+ */
 export class Firewall {
-  /** The agent replaces each source when the part that owns it has started. */
+  /**
+   * The sources start as placeholders. The agent replaces each one once the component that provides it
+   * has started.
+   */
   readonly sources: Sources
   readonly #config: FirewallConfig
   readonly #deps: Deps
   readonly #table: string
   readonly #file: StateFile<Saved>
   readonly #passes = new JobQueue()
-  /** The pass that has not begun yet. Many events share it. */
+  /** The pass that is queued but hasn't started yet. All calls to `update` share it until it starts. */
   #nextPass: Promise<void> | undefined
   #saved: Saved = { mayHaveTable: false, members: [] }
   #members: KnownMember[] = []
   readonly #reserved = new RecentPorts(RESERVED_MS)
-  /** The UDP ports of the programs that are no applications. */
+  /** The UDP ports recently used by programs other than deployed applications. */
   readonly #otherUdpPorts = new RecentPorts(SEEN_MS)
-  /** The UDP sockets of the last look. A program that never answers would not show its port to the table. */
+  /**
+   * The UDP sockets found by the last check. They have to be listed, because the firewall rules alone
+   * can't detect the port of a program that never responds.
+   */
   #udpSockets: OwnedPort[] = []
   #monitor: ChildProcess | undefined
-  /** The text that was last loaded. Undefined if the kernel may have something else. */
+  /**
+   * The nftables commands that were last loaded, or undefined if the kernel's rules may differ from
+   * them.
+   */
   #loaded: string | undefined
   #problem: string | undefined
   #refused: string[] = []
@@ -129,35 +156,46 @@ export class Firewall {
     this.#file = new StateFile(join(config.stateDir, 'firewall.json'), Saved)
   }
 
-  /** Reads what an earlier agent has saved. Its table stays as it is until the first `update`. */
+  /**
+   * Creates a firewall from the state that the previous agent saved. The existing nftables table is
+   * left unchanged until the first `update`.
+   */
   static async open(config: FirewallConfig, settings: FirewallSettings, deps: Deps): Promise<Firewall> {
     const firewall = new Firewall(config, settings, deps)
     await firewall.#readSaved()
     return firewall
   }
 
-  /** Resolves when the table fits the sources, or cannot be loaded. */
+  /**
+   * Updates the nftables table. Resolves once the table matches `sources`, or loading it has failed.
+   */
   update(): Promise<void> {
     this.#nextPass ??= this.#passes.run(async () => {
-      await Promise.resolve() // `#nextPass` may not be set yet
+      await Promise.resolve() // Yield first, because `#nextPass` may not be assigned yet.
       this.#nextPass = undefined
       await this.#pass()
     })
     return this.#nextPass
   }
 
-  /** True if another member is a balancer, or an agent that feeds Traefik. */
+  /** Returns true if another member is a load balancer or announces its servers to Traefik. */
   hasBalancerInCluster(): boolean {
     return this.sources.members().some(({ tags }) => isBalancer(tags) || TRAEFIK_TAG in tags)
   }
 
-  /** Stops letting in the members that only an earlier agent has seen. */
+  /**
+   * Stops allowing the members that the previous agent saved but that haven't reappeared in the
+   * cluster.
+   */
   async forgetAbsentMembers(): Promise<void> {
     this.#members = []
     await this.update()
   }
 
-  /** Repairs the table, and reads its refused addresses, until `signal` aborts. */
+  /**
+   * Periodically restores the nftables table if it was changed, and reads which addresses it blocked.
+   * Runs until `signal` aborts.
+   */
   async watch(signal: AbortSignal): Promise<void> {
     const check = async () => {
       await this.#passes.run(() => this.#observe())
@@ -226,7 +264,10 @@ export class Firewall {
     return this.#loaded !== undefined && this.#loaded !== noTableText(this.#table)
   }
 
-  /** Loads the table again as soon as somebody deletes it, as `nft flush ruleset` does. The monitor ends with the agent. */
+  /**
+   * Starts `nft monitor`, so that the table is reloaded as soon as someone deletes it, for example with
+   * `nft flush ruleset`. The monitor exits together with the agent.
+   */
   #startMonitor(): ChildProcess {
     const update = () => this.update()
     const args = ['--pdeathsig', 'KILL', systemProgram('nft'), 'monitor', 'destroy', 'tables']
@@ -238,7 +279,8 @@ export class Firewall {
       if (monitor.killed || !lines.includes(this.#table)) return
       void this.#passes.run(() => this.#observe()).then(update, update)
     })
-    // Without a monitor, the next look finds the loss.
+    // A failure of the monitor is harmless, because the next periodic check also detects a deleted
+    // table.
     return monitor.on('error', () => undefined).on('close', () => (this.#monitor = undefined))
   }
 
@@ -256,7 +298,10 @@ export class Firewall {
     this.#save()
   }
 
-  /** Returns the commands for the wanted table. There is no table while nothing is closed. */
+  /**
+   * Returns the nftables commands that create the desired table. If there are no ports to protect, the
+   * table is deleted, unless it is still needed to keep builds away from the cloud metadata service.
+   */
   #wantedText(): string {
     const rules = this.#rulesOf(this.#guardedServices())
     if (rules.closed.length + rules.uids.length === 0 && !rules.hasContainers) {
@@ -285,7 +330,7 @@ export class Firewall {
     return portRulesOf(specs, hasUsers ? localUsers() : new Map(), this.#config.feedsTraefik)
   }
 
-  /** Lists the ports that the table would close now. */
+  /** Lists the ports that the firewall would block if its rules were loaded now. */
   #portsToClose(specs: readonly ServiceSpec[]): string[] {
     const rules = this.#rulesOf(specs)
     const names = [...rules.closed, ...closedAmong([...socketsOf('tcp'), ...socketsOf('udp')], rules)]
@@ -302,13 +347,14 @@ export class Firewall {
       writeFileSync(path, commands, { mode: 0o600 })
       return runProgram('nft', '-f', path)
     }
-    // The table of another version may have other sets with the same names.
+    // If loading fails, delete the table and retry, because a table from another version of Muster may
+    // define different sets under the same names.
     await run(text + mark).catch(() => run(noTableText(this.#table) + text + mark))
     this.#loaded = text
     this.#refused = []
   }
 
-  /** Writes in the background, because a slow disk must not delay the start of a service. */
+  /** Saves the state in the background, because a slow disk must not delay the start of a service. */
   #save(): void {
     const mayHaveTable = this.#loaded !== noTableText(this.#table)
     const next = { mayHaveTable, members: this.#members }
@@ -329,12 +375,18 @@ function socketsOf(protocol: OwnedPort['protocol']): OwnedPort[] {
     .map(({ port, uid }) => ({ port, protocol, uid }))
 }
 
-/** True if the kernel answers each handshake with a SYN cookie. Then the table cannot see who listens. */
+/**
+ * Returns true if the kernel responds to every TCP handshake with a SYN cookie. In that case, the
+ * firewall rules can't tell which user listens on a port.
+ */
 function hasOnlySynCookies(): boolean {
   return readProc('', () => readFileSync('/proc/sys/net/ipv4/tcp_syncookies', 'utf8')).trim() === '2'
 }
 
-/** Maps the users in /etc/passwd to their ids. `useradd` puts the user of each application there. */
+/**
+ * Returns a map from user name to uid, read from /etc/passwd. It includes each application's user,
+ * because `useradd` adds them to that file.
+ */
 function localUsers(): Map<string, number> {
   const entries = readFileSync('/etc/passwd', 'utf8').matchAll(/^([^:\n]+):[^:\n]*:(\d+):/gm)
   return new Map([...entries].map(([, name = '', uid]) => [name, Number(uid)]))

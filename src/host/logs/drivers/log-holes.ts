@@ -18,12 +18,14 @@ export function skipHole(fd: number, from: number, to: number): number {
   const isHole = (at: number) =>
     readSync(fd, block, 0, BLOCK_BYTES, at) === BLOCK_BYTES && block.equals(zeros)
   if (!isHole(from)) return from
-  // Zeros that a service has written can have lines between them, which a binary search would miss.
+  // Scan block by block first, because there may be lines between zeros that the service wrote, and a
+  // binary search would miss them.
   let low = from
   while (low + BLOCK_BYTES < Math.min(to, from + SCANNED_BYTES_MAX) && isHole(low + BLOCK_BYTES))
     low += BLOCK_BYTES
   const isLong = low + BLOCK_BYTES >= from + SCANNED_BYTES_MAX
-  let high = isLong ? to : Math.min(to, low + BLOCK_BYTES) // Node has no SEEK_DATA
+  // Use binary search, because Node doesn't support SEEK_DATA.
+  let high = isLong ? to : Math.min(to, low + BLOCK_BYTES)
   while (high - low > 1) {
     const middle = Math.floor((low + high) / 2)
     if (isHole(middle)) low = middle

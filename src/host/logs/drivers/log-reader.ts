@@ -19,8 +19,8 @@ export interface StoredLine {
 const CHUNK_BYTES = 64 * 1024
 
 /**
- * Reads the lines of a log file, with their times. It sees only lines that `LogTail` has already
- * processed.
+ * Reads the lines of a log file together with their timestamps. It only sees the lines that `LogTail`
+ * has already processed.
  */
 export class LogReader implements Disposable {
   readonly #fd: number
@@ -30,8 +30,9 @@ export class LogReader implements Disposable {
   #chunkOffset = 0
 
   /**
-   * @param isShown chooses lines by their text
-   * @throws the system's error, for example if the log was just deleted
+   * Opens the log file at `path`.
+   * @param isShown a filter that returns true for the text of each line to include
+   * @throws a file system error, for example if the log was just deleted
    */
   constructor(path: string, isShown: (text: string) => boolean = () => true) {
     this.#isShown = isShown
@@ -45,14 +46,14 @@ export class LogReader implements Disposable {
   }
 
   /**
-   * A random id that changes when the log is emptied or created again. It is empty if no times are
-   * recorded for the log yet.
+   * A random ID that changes when the log is emptied or recreated. It is an empty string if no
+   * timestamps have been recorded for the log yet.
    */
   get generation(): string {
     return this.#times.generation
   }
 
-  /** The position of the oldest line. */
+  /** The byte offset of the oldest line. */
   get begin(): number {
     return this.#times.begin
   }
@@ -63,12 +64,13 @@ export class LogReader implements Disposable {
    */
   get deletedEnd(): number {
     const { begin, end } = this
-    this.#chunk = Buffer.alloc(0) // the hole may have grown since the last read
+    // Discard the cached chunk, because the hole may have grown since the last read.
+    this.#chunk = Buffer.alloc(0)
     return begin < end && this.#read(begin, 1)[0] === 0 ? this.#skipDeleted(begin, end) : begin
   }
 
   /**
-   * The size of the file. It is greater than `end` if some output has no recorded time yet, such as an
+   * The size of the file. It is greater than `end` if some output has no timestamp yet, such as an
    * unfinished line.
    */
   get fileBytes(): number {
@@ -90,7 +92,7 @@ export class LogReader implements Disposable {
     )
   }
 
-  /** The position after the last line. */
+  /** The byte offset just after the last line. */
   get end(): number {
     return Math.max(0, this.#times.end)
   }
@@ -111,7 +113,7 @@ export class LogReader implements Disposable {
     yield* this.#fromRecord(first, from)
   }
 
-  /** Returns the last lines, at most `count`. */
+  /** Returns up to `count` lines from the end of the log. */
   last(count: number): StoredLine[] {
     const total = this.#times.count
     for (let records = 1; ; records *= 2) {
@@ -133,7 +135,7 @@ export class LogReader implements Disposable {
         if (this.#read(begin, 1)[0] === 0) begin = this.#skipDeleted(begin, recordEnd)
         if (begin === recordEnd) break
         const lines = this.#linesBetween(begin, recordEnd)
-        if (lines.length === 0) return // somebody has truncated the file
+        if (lines.length === 0) return // The file was truncated.
         for (const { text, bytes } of lines) {
           const end = begin + bytes
           if (text.startsWith('\0') && this.#skipDeleted(begin, recordEnd) > begin) break
@@ -146,8 +148,8 @@ export class LogReader implements Disposable {
 
   /**
    * Skips the deleted lines at `begin`, and returns the position after them. Deleted lines read as
-   * zeros. But a real line can also begin with zeros. So zeros are not skipped if they directly follow
-   * a newline and fill no whole block.
+   * zeros, but a real line can also start with zeros. To tell them apart, zeros aren't skipped if they
+   * directly follow a newline and don't fill a whole block.
    */
   #skipDeleted(begin: number, end: number): number {
     const afterHole = skipHole(this.#fd, begin, end)
@@ -161,7 +163,8 @@ export class LogReader implements Disposable {
     const bytes = this.#read(begin, Math.min(end - begin, CHUNK_BYTES))
     const lines = splitLines(bytes)
     if (lines.length > 0 || bytes.length === 0) return lines
-    return [{ text: textOf(bytes), bytes: bytes.length }] // a record can end without a newline
+    // The output covered by a timestamp can end without a newline.
+    return [{ text: textOf(bytes), bytes: bytes.length }]
   }
 
   #read(offset: number, length: number): Buffer {

@@ -24,34 +24,45 @@ import { LINE_BYTES_MAX, LineSplitter } from '../line-splitter.ts'
 import { BLOCK_BYTES, skipHole } from './log-holes.ts'
 import { LogTimes } from './log-times.ts'
 
-/** The most bytes that are read before the event loop gets a turn. Reading them takes 0.1 ms. */
+/**
+ * The maximum number of bytes to read before yielding to the event loop. Reading this much takes about
+ * 0.1 ms.
+ */
 const READ_BYTES_MAX = 256 * 1024
-/** The most lines that are copied to the agent's log before the event loop gets a turn. */
+/** The maximum number of lines to copy to the agent's log before yielding to the event loop. */
 const READ_LINES_MAX = 2_000
 /**
- * When a service has ended, `finish` reports at most this many lines. If there are more, it skips to the
- * last ones.
+ * The number of lines that `finish` reports after a service has exited. If there are more, it skips
+ * ahead to the end of the log.
  */
 const FINISH_LINES_MAX = 100_000
 /**
- * If more bytes than this are unread, the tail skips to the last lines. Otherwise a service could fill the
- * disk faster than its lines are reported. Skipped lines stay in the log.
+ * If more bytes than this are unread, `LogTail` skips ahead to the last lines, because a service could
+ * otherwise fill the disk faster than its lines are reported. The skipped lines stay in the log file.
  */
 const UNREAD_BYTES_MAX = 4 * 2 ** 20
-/** The end of the log that is still reported then. It explains a crash. */
+/**
+ * How much of the end of the log is still reported when `LogTail` skips ahead. The last lines are
+ * usually the ones that explain a crash.
+ */
 const LAST_BYTES = 32 * 1024
-/** Skipped lines get at most this many records with times, each for `READ_BYTES_MAX`. */
+/**
+ * The maximum number of timestamp records to write for skipped lines. Each record covers about
+ * `READ_BYTES_MAX` bytes.
+ */
 const SKIPPED_RECORDS_MAX = 64
 /**
- * The pauses between polls.
- * - `busy`: a service that writes again within this time is polled, so that not each of its writes wakes the agent.
- * - `max`: the longest pause while something is to be done, or while the file is not watched.
- * - `watched`: a watched file is polled as well, because inotify does not work on all file systems.
+ * The intervals between polls of the log file.
+ * - `busy`: if a service writes again within this time, the file is polled instead of watched, so that
+ *   the agent doesn't wake up for every write.
+ * - `max`: the longest interval while there is pending work, or while the file isn't watched.
+ * - `watched`: the interval for a watched file, which is still polled because inotify doesn't work on
+ *   all file systems.
  */
 const POLL_MS = { busy: 25, max: 250, watched: 5_000 }
 /**
- * The largest step in which disk space is reserved. One to two steps are kept reserved after the end of
- * the file.
+ * The maximum size of one step of disk space reservation. Between one and two steps are kept reserved
+ * beyond the end of the file.
  */
 const RESERVE_STEP_BYTES_MAX = 512 * 1024
 /**
@@ -60,11 +71,14 @@ const RESERVE_STEP_BYTES_MAX = 512 * 1024
  */
 const FILE_BYTES_MAX = 8 * 2 ** 40
 const WARNING_PAUSE_MS = 60_000
-/** Each fork stops the agent, so 100 new logs must not fork at once. */
+/**
+ * Limits how many `fallocate` processes run at once. Each fork briefly blocks the agent, so 100 new
+ * logs must not all fork at the same time.
+ */
 const allocations = new JobQueue(2)
 const COMPARED_BYTES = 64
 const REWRITTEN_BYTES_MAX = 4 * 2 ** 20
-/** All logs are read with this one buffer, one after the other. */
+/** The read buffer that all logs share. Sharing is safe because reads are synchronous. */
 const BUFFER = Buffer.alloc(64 * 1024)
 const TOO_FAST =
   'a service is logging too fast for the agent to copy every line; muster logs still shows all lines'
@@ -72,11 +86,11 @@ const CANNOT_READ =
   "cannot read a service's log or write to the log directory; trying again. The service can still write its log"
 
 /**
- * Returns which lines of a log must be kept because a sink has not confirmed them. Undefined if the log
- * has no sink.
+ * Returns which part of a log must be kept because a sink hasn't confirmed it yet, or undefined if the
+ * log has no sink.
  * - `from`: the offset that the slowest sink has reached.
  * - `shippedEnd`: the offset that the fastest sink has reached.
- * - `bytesMax`: the most bytes that are kept for sinks.
+ * - `bytesMax`: the maximum number of bytes to keep for sinks.
  */
 export type KeptLines = (
   path: string,
@@ -90,21 +104,21 @@ interface TailDeps {
 }
 
 /**
- * Reports the lines in the log file of a service, and records their times for `muster logs`. If
- * the file becomes too large, deletes the oldest reported lines. Lines that a sink has not confirmed are
- * kept longer.
+ * Follows a service's log file, reports each line, and records the lines' timestamps for `muster logs`.
+ * If the file grows too large, the oldest lines that have been reported are deleted. Lines that a sink
+ * hasn't confirmed are kept longer.
  *
- * One log gets only a `TimeShare` of the agent.
+ * A `TimeShare` limits how much of the agent's time each log can use.
  *
- * The next agent continues after the last line with a time. If this agent is killed before it
- * has saved the time, the next one reports some lines again, but loses no line.
+ * After a restart, the agent continues after the last line that has a timestamp. If the agent is killed
+ * before it saves a timestamp, some lines are reported twice, but none are lost.
  *
- * Lines are deleted by punching a hole, see fallocate(2). The file keeps its length, so all
- * offsets stay valid. If the file system does not support holes, the file is rewritten when all
- * lines are read. A line that the service writes just then can be lost.
+ * Lines are deleted by punching a hole in the file (see fallocate(2)). The file keeps its length, so
+ * all offsets stay valid. If the file system doesn't support holes, the file is instead rewritten once
+ * all lines have been read, and a line that the service writes at that moment can be lost.
  *
- * Some space after the end of the file is reserved, so that the service can write on a full disk.
- * On a full disk, the oldest lines are deleted to make room for new ones (docs/decisions/0019).
+ * Some space is reserved beyond the end of the file, so that the service can still write when the disk
+ * is full. The oldest lines are then deleted to make room for new ones (docs/decisions/0019).
  */
 export class LogTail {
   readonly #path: string
@@ -125,7 +139,10 @@ export class LogTail {
   #isAllocating = false
   #holeBytes = 0
   #reservedEnd = 0
-  /** After a failure, the next reservation waits until the file is longer than this. */
+  /**
+   * After a reservation of disk space has failed, the next attempt waits until the file is longer than
+   * this many bytes.
+   */
   #reserveAfter = -1
   #isClosed = false
   #hasFailed = false
@@ -133,9 +150,11 @@ export class LogTail {
   #polledAtMs = 0
   #canWatch: boolean
   #isFinishing = false
-  /** A service can write lines while no agent runs. True once this agent has read all these lines. */
+  /** True once the agent has read all the lines that the service wrote while no agent was running. */
   #hasCaughtUp = false
-  /** The skipped bytes that are not logged yet, and the time of the last such warning. */
+  /**
+   * The number of skipped bytes that no warning has mentioned yet, and the time of the last warning.
+   */
   #skipped = { bytes: 0, loggedAtMs: Number.NEGATIVE_INFINITY }
   /** True while the log exceeds its size limit, because a sink has not confirmed its old lines. */
   #isKept = false
@@ -155,9 +174,10 @@ export class LogTail {
   #timer: Timer | undefined
 
   /**
-   * @param maxBytes the most disk space that the log may use
-   * @param onLine called for each line. Leave it out for a log with very many lines: the tail then only
-   *   records times and limits the size
+   * Opens or creates the log file at `path`, and starts following it.
+   * @param maxBytes the maximum disk space that the log may use
+   * @param onLine called for each line. Omit it for a very busy log, in which case `LogTail` only
+   *   records timestamps and limits the file's size
    */
   constructor(path: string, maxBytes: number, deps: TailDeps, onLine?: (line: string) => void) {
     this.#path = path
@@ -169,28 +189,30 @@ export class LogTail {
     this.#fd = openSync(path, constants.O_RDWR | constants.O_CREAT, 0o600)
     this.#times = new LogTimes(timesPath(path), 'r+')
     this.#readOffset = Math.max(0, this.#times.end)
-    // After a power failure, a sink can have lines that the file has lost. New lines must not get their ids.
+    // After a power failure, a sink may have received lines that the file has since lost. New lines
+    // must not reuse the IDs of those lines.
     const shippedEnd = this.#keptLines?.(path, this.#times.generation)?.shippedEnd ?? 0
-    if (shippedEnd > fstatSync(this.#fd).size) this.#readOffset = shippedEnd // looks like a truncation
+    // This makes the next read treat the file as truncated.
+    if (shippedEnd > fstatSync(this.#fd).size) this.#readOffset = shippedEnd
     this.#share = new TimeShare(deps.clock)
     this.#canWatch = onLine !== undefined
     this.#watch()
     this.#poll()
   }
 
-  /** Reports the remaining lines, also if the last line has no newline. */
+  /** Reports the remaining lines, even if the last line doesn't end with a newline. */
   finish(): void {
     if (this.#isClosed) return
     this.#isFinishing = true
-    const { size } = fstatSync(this.#fd) // a child of the service may go on writing
+    const { size } = fstatSync(this.#fd) // Stop at the current size, because a child process may keep writing.
     const linesMax = this.#lineCount + FINISH_LINES_MAX
-    // All at once, because the tail may be closed next.
+    // Read everything synchronously, because the caller may call `close` right afterwards.
     while (this.#readAndFreeSpace() && this.#readOffset < size)
       if (this.#lineCount > linesMax) this.#skipToLastLines(size)
     this.#poll()
   }
 
-  /** Stops reading. */
+  /** Stops following the log and closes its files. Calling it again has no effect. */
   close(): void {
     if (this.#isClosed) return
     this.#isClosed = true
@@ -260,7 +282,8 @@ export class LogTail {
       this.#unwatch()
       this.#pollAfter(pauseMs)
     } else if (this.#canWatch && this.#watcher === undefined) {
-      if (this.#readOffset === offset) this.#watch() // one more poll finds what was written just before
+      // The next poll picks up anything written before the watch began.
+      if (this.#readOffset === offset) this.#watch()
       this.#pollAfter(POLL_MS.busy)
     } else if (this.#canWatch && !this.#isKept && !this.#hasFailed)
       this.#pollAfter(POLL_MS.watched, POLL_MS.watched)
@@ -273,9 +296,9 @@ export class LogTail {
   }
 
   /**
-   * Does the work of one poll: reads new lines, saves their time, and frees and reserves disk space. An
-   * error is logged, and the next poll tries again.
-   * @returns true if there is more to read now
+   * Does the work of one poll: reads new lines, saves their timestamp, and frees and reserves disk
+   * space. Errors are only logged, because the next poll tries again.
+   * @returns true if there is more to read right away
    */
   #readAndFreeSpace(): boolean {
     try {
@@ -288,7 +311,7 @@ export class LogTail {
         this.#freeSpace()
         this.#saveTime()
       } finally {
-        this.#reserveSpace() // on a full disk, the other two fail
+        this.#reserveSpace() // Runs even if the steps above failed because the disk is full.
       }
       this.#hasFailed = false
       this.#hasCaughtUp ||= !hasMore
@@ -347,18 +370,23 @@ export class LogTail {
     const { length } = this.#lastBytes
     if (length === 0) return false
     readSync(this.#fd, BUFFER, 0, length, this.#readOffset - length)
-    return this.#lastBytes.some((byte, index) => BUFFER[index] !== byte && BUFFER[index] !== 0) // 0: deleted
+    // Deleted bytes read as 0.
+    return this.#lastBytes.some((byte, index) => BUFFER[index] !== byte && BUFFER[index] !== 0)
   }
 
   get #reportedOffset(): number {
     return this.#readOffset - this.#splitter.pendingBytes
   }
 
-  /** Records when the last lines were written. That can be long ago, if no agent was running. */
+  /**
+   * Records when the lines that were just read were written. That may be long ago if no agent was
+   * running.
+   */
   #saveTime(): void {
     const offset = this.#reportedOffset
     if (offset > this.#times.end) {
-      // The user of a service can set the mtime of its log, but not the ctime. The agent's own start changes the ctime.
+      // A service's user can forge the mtime of its log, but not the ctime. However, starting the agent
+      // changes the ctime, so the mtime is still used for lines written before that.
       const { mtimeMs, ctimeMs, uid } = fstatSync(this.#fd)
       const mayBeForged = this.#hasCaughtUp && uid !== process.geteuid?.()
       const atMs = mayBeForged ? ctimeMs : Math.min(mtimeMs, ctimeMs)
@@ -368,7 +396,10 @@ export class LogTail {
     this.#endsLine = false
   }
 
-  /** Divides skipped lines into several records, because readers and the deletion take whole records. */
+  /**
+   * Returns the line ends at which to split skipped output into several timestamp records. The split is
+   * needed because logs are read and deleted in whole records.
+   */
   #lineEndsBefore(offset: number): number[] {
     const count = Math.min(
       SKIPPED_RECORDS_MAX,
@@ -393,9 +424,9 @@ export class LogTail {
     const { blocks, size } = fstatSync(this.#fd)
     this.#offsetAtLastCheck = offset
     const bytesOnDisk = blocks * 512 + this.#times.bytes // stat(2) counts 512-byte blocks
-    if (bytesOnDisk <= this.#maxBytes * 0.75) return // the next check is a quarter later
+    if (bytesOnDisk <= this.#maxBytes * 0.75) return // The log can grow by another 25% before the next check.
     if (this.#canPunch && size < FILE_BYTES_MAX) return this.#deleteOlderHalf()
-    if (size !== offset) return // unread lines would be lost
+    if (size !== offset) return // Rewriting the file now would lose unread lines.
     this.#isKept = this.#mustWaitWithRewrite(size)
     if (this.#isKept) return
     if (size < FILE_BYTES_MAX) this.#rewriteNewest(size)
@@ -403,8 +434,8 @@ export class LogTail {
   }
 
   /**
-   * True if `#rewriteNewest` must wait, because it would drop lines that a sink has not confirmed. The
-   * wait ends at the latest when the log is larger than `bytesMax` (see `KeptLines`).
+   * Returns true if `#rewriteNewest` must be postponed, because it would drop lines that a sink hasn't
+   * confirmed. Once the log is larger than `bytesMax` (see `KeptLines`), the rewrite goes ahead anyway.
    */
   #mustWaitWithRewrite(size: number): boolean {
     const kept = this.#keptLines?.(this.#path, this.#times.generation)
@@ -416,7 +447,7 @@ export class LogTail {
     return this.#times.offsetFrom(size - Math.min(this.#maxBytes / 2, REWRITTEN_BYTES_MAX))
   }
 
-  /** Empties the file, and writes its newest lines again at their old place. */
+  /** Empties the file, and then writes the newest lines back at their original offsets. */
   #rewriteNewest(size: number): void {
     const begin = this.#rewriteBegin(size)
     const newest = Buffer.alloc(size - begin)
@@ -433,11 +464,12 @@ export class LogTail {
     const { end } = this.#times
     const middle = this.#times.offsetFrom(Math.max((oldest + end) / 2, end - this.#maxBytes))
     const begin = Math.min(middle, this.#keptFrom())
-    // Each deletion copies the times and starts a process, so it must be worth that.
+    // If a sink still needs the older lines, wait until at least 1/16 of the log can be deleted,
+    // because each deletion copies the `.times` file and spawns a process.
     this.#isKept = begin < middle
     if (this.#isKept && begin - oldest < (end - oldest) / 16) return
     this.#punchHole(begin)
-    this.#times.removeBefore(begin) // fails if the disk is full, so the hole comes first
+    this.#times.removeBefore(begin) // This fails on a full disk, so the hole is punched first.
   }
 
   /**
@@ -459,26 +491,28 @@ export class LogTail {
     this.#fallocate('--punch-hole', 0, bytes, hasSucceeded => {
       this.#canPunch = hasSucceeded
       if (hasSucceeded) onFreed?.()
-      this.#offsetAtLastCheck = Number.NEGATIVE_INFINITY // so that the next poll checks again
+      this.#offsetAtLastCheck = Number.NEGATIVE_INFINITY // Makes the next poll check the disk usage again.
     })
   }
 
   #reserveSpace(): void {
     const stepBytes = wholeBlocks(Math.min(RESERVE_STEP_BYTES_MAX, this.#maxBytes / 16))
     const end = this.#readOffset
-    // HAProxy and the agent have no `onLine`. They work on if they cannot write, but a sink would lack lines.
+    // The logs of HAProxy and the agent have no `onLine`. Both programs keep working if they can't
+    // write their log, so they only need reserved space if a sink would otherwise miss lines.
     const isNeeded = this.#onLine ?? this.#keptLines?.(this.#path, this.#times.generation)
     if (isNeeded === undefined || stepBytes === 0 || this.#isAllocating) return
     if (this.#reserveForTimes(stepBytes)) return
     if (this.#reservedEnd - end > stepBytes || end <= this.#reserveAfter) return
     const begin = Math.max(this.#reservedEnd, wholeBlocks(end))
     const wantedBytes = this.#reservedEnd === 0 ? 2 * stepBytes : stepBytes
-    // Other files may have taken some of the blocks that old lines have just given.
+    // Other files may have taken some of the blocks that were just freed by deleting old lines.
     const freeBytes = this.#freeBytes()
     const bytes = freeBytes < stepBytes / 8 ? wantedBytes : Math.min(wantedBytes, freeBytes)
     this.#fallocate('--keep-size', begin, bytes, hasSucceeded => {
       this.#reservedEnd = hasSucceeded ? begin + bytes : Math.max(begin, 1)
-      this.#offsetAtLastCheck = Number.NEGATIVE_INFINITY // the reserved blocks count, too
+      // Check again, because reserved blocks count as disk usage.
+      this.#offsetAtLastCheck = Number.NEGATIVE_INFINITY
       if (hasSucceeded) return
       const isFull = this.#freeBytes() < 2 * wantedBytes
       if (isFull) this.#makeRoom(stepBytes, this.#reservedEnd - this.#readOffset < stepBytes / 2)
@@ -488,9 +522,9 @@ export class LogTail {
   }
 
   /**
-   * Reserves disk space for the `.times` file, if the log has a sink. A line is shipped only after its
-   * time is recorded, so that must also work on a full disk.
-   * @returns true if a reservation has begun
+   * Reserves disk space for the `.times` file if the log has a sink. A line is only shipped once its
+   * timestamp is recorded, so recording it must also work on a full disk.
+   * @returns true if a reservation was started
    */
   #reserveForTimes(stepBytes: number): boolean {
     const times = this.#times
@@ -498,7 +532,8 @@ export class LogTail {
     if (times.reservedBytes - times.bytes > bytes / 2) return false
     if (this.#keptLines?.(this.#path, times.generation) === undefined) return false
     const begin = times.bytes
-    times.reservedBytes = begin + bytes // also after a failure, so that the log gets its turn
+    // Set even if the call fails, so that space for the log is reserved next.
+    times.reservedBytes = begin + bytes
     const onEnd = (hasSucceeded: boolean) => {
       if (!hasSucceeded && this.#freeBytes() < 2 * bytes) this.#makeRoom(stepBytes, false)
     }
@@ -519,10 +554,10 @@ export class LogTail {
     const hasShippedLines = kept.from - oldest >= bytes / 4
     this.#punchHole(isUrgent && !hasShippedLines ? end : Math.min(end, kept.from), () => {
       try {
-        // Else the times would use up the reserve of the log.
+        // Shrink the `.times` file too, or it would use up the space meant for the log.
         this.#times.removeBefore(this.#times.offsetUpTo(this.#holeBytes))
       } catch {
-        // Another file has taken the space. The next hole tries again.
+        // Another file took the freed space. This is retried after the next hole is punched.
       }
     })
   }
@@ -550,7 +585,7 @@ export class LogTail {
       new Promise<number | null>(resolve => {
         if (this.#isClosed) return resolve(null)
         spawn('fallocate', args, { stdio: 'ignore' })
-          .on('error', () => undefined) // `close` follows
+          .on('error', () => undefined) // The `close` event is emitted after an error too.
           .once('close', resolve)
       })
     const end = (status: number | null) => {
@@ -573,7 +608,7 @@ export function deleteLog(path: string): void {
   for (const each of [path, timesPath(path)]) rmSync(each, { force: true })
 }
 
-/** Returns the path of the file with the times of a log's lines. */
+/** Returns the path of the file that stores the timestamps of a log's lines. */
 export function timesPath(path: string): string {
   return `${path}.times`
 }

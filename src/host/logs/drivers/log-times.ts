@@ -26,15 +26,16 @@ const RECORD_BYTES = 32
 /** The byte range of the time field in a record. */
 const TIME = { begin: 17, end: 31 }
 /**
- * Lines share one record if they are written within `STEP_MS`, and add less than `STEP_BYTES` at once.
+ * New lines are merged into the previous record if they were written within `STEP_MS` of it and are
+ * shorter than `STEP_BYTES` in total.
  */
 const STEP_MS = 10
 const STEP_BYTES = 4096
 
 /**
- * The `.times` file of a log, which records when the lines were written. The log itself has no times,
- * because services write into it directly. The first record is special: it holds the offset at which the
- * log begins, and the `generation` in place of a time.
+ * Reads and writes a log's `.times` file, which records when each line was written. The log itself has
+ * no timestamps, because services write to it directly. The first record is special: it holds the
+ * offset at which the log begins, and the `generation` in place of a timestamp.
  */
 export class LogTimes implements Disposable {
   /** The file length up to which `LogTail` has reserved disk space. It is 0 for a new file. */
@@ -47,8 +48,8 @@ export class LogTimes implements Disposable {
   #generation = ''
 
   /**
-   * Opens the file. The mode `r+` creates a missing file.
-   * @throws the system's error, for example if the file is missing in the mode `r`
+   * Opens the `.times` file. In `r+` mode, the file is created if it doesn't exist.
+   * @throws a file system error, for example if the file is missing in `r` mode
    */
   constructor(path: string, mode: 'r' | 'r+') {
     this.#path = path
@@ -60,7 +61,10 @@ export class LogTimes implements Disposable {
     return this.#count
   }
 
-  /** A random name that changes when the offsets begin at 0 again. Empty if there are no records. */
+  /**
+   * A random ID that changes whenever the log's offsets restart at 0. It is an empty string if there
+   * are no records.
+   */
   get generation(): string {
     return this.#generation
   }
@@ -73,14 +77,15 @@ export class LogTimes implements Disposable {
     return this.get(0).offset
   }
 
-  /** The end of the last line with a time. Negative if there are no records. */
+  /** The offset just after the last line that has a timestamp, or -1 if there are no records. */
   get end(): number {
     return this.#last?.offset ?? -1
   }
 
   get(index: number): LogTime {
     const [offset, atMs] = this.#read(index).split(' ').map(Number)
-    return { offset: offset || 0, atMs: (index > 0 && atMs) || 0 } // a power failure can damage a record
+    // Fall back to 0, because a power failure can corrupt a record.
+    return { offset: offset || 0, atMs: (index > 0 && atMs) || 0 }
   }
 
   /** Returns the index of the first record for which `isBefore` is false. Uses binary search. */
@@ -110,7 +115,10 @@ export class LogTimes implements Disposable {
     return this.get(Math.max(0, this.find(record => record.offset <= offset) - 1)).offset
   }
 
-  /** Deletes all records, and begins a new generation. It needs no new space on the disk. */
+  /**
+   * Deletes all records and starts a new generation. This also works on a full disk, because it
+   * allocates no new space.
+   */
   restart(): void {
     const first = recordOf({ offset: 0, atMs: 0 })
     first.write(Buffer.from(systemRandom.bytes(7)).toString('hex'), TIME.begin, 'latin1')
@@ -132,7 +140,7 @@ export class LogTimes implements Disposable {
     this.#canExtendLast = true
   }
 
-  /** Makes the next line begin in a new record, also if the last line has no newline. */
+  /** Forces the next line to start a new record, even if the last line has no newline. */
   endLine(): void {
     this.#canExtendLast = false
   }
@@ -171,7 +179,8 @@ export class LogTimes implements Disposable {
 
   #readLast(): void {
     this.reservedBytes = 0
-    this.#count = Math.floor(this.bytes / RECORD_BYTES) // a full disk can cut the last record
+    // Round down, because a full disk can leave a partial last record.
+    this.#count = Math.floor(this.bytes / RECORD_BYTES)
     this.#last = this.#count === 0 ? undefined : this.get(this.#count - 1)
     const generation = this.#read(0).slice(TIME.begin, TIME.end).replace(/\W/g, '0')
     this.#generation = this.#count === 0 ? '' : generation

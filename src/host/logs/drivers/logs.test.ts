@@ -31,7 +31,10 @@ afterEach(() => {
 
 const pathOf = (log: string) => join(directory, `${log}.log`)
 
-/** Follows a log like an agent. `finish` reads all that is there. */
+/**
+ * Follows a log as the agent does. Tests call `finish` on the result to read everything that has been
+ * written so far.
+ */
 function tailOf(log: string, maxBytes = 2 ** 24): LogTail {
   const tail = new LogTail(
     pathOf(log),
@@ -47,7 +50,10 @@ const read = (query: Partial<LogQuery> = {}): ServiceLogPage =>
   readLogs(directory, { isWanted: () => true, ...query })
 const textsOf = ({ lines }: ServiceLogPage) => lines.map(({ text }) => text)
 
-/** Reads page after page, like a client that follows the log. */
+/**
+ * Returns the lines of `first` and of all the pages after it, as a client that follows the log would
+ * read them.
+ */
 function readAll(first: ServiceLogPage): string[] {
   const texts = textsOf(first)
   for (let page = first; page.more; texts.push(...textsOf(page))) page = read({ after: page.next })
@@ -77,7 +83,8 @@ test('a client that reads page by page gets each line once, no matter how servic
           tail = tailOf('web')
         } else if (each === 'service') {
           tail.finish()
-          if (!written.endsWith('\n') && written !== '') written += '\n' // the next line is a new one
+          // The service's exit completes its unfinished line.
+          if (!written.endsWith('\n') && written !== '') written += '\n'
         } else if (each === 'read') follow()
         else {
           appendFileSync(pathOf('web'), each)
@@ -102,7 +109,8 @@ test('lines of several services come in the order of their times, and the newest
   ] as const
   for (const [index, [log, line, tail]] of times.entries()) {
     appendFileSync(pathOf(log), `${line}\n`)
-    utimesSync(pathOf(log), 1_000, 1_000 + index) // the agent takes the file's time
+    // The agent uses the file's modification time as the time of the line.
+    utimesSync(pathOf(log), 1_000, 1_000 + index)
     tail?.finish()
   }
   expect(textsOf(read())).toEqual(['w1', 'a1', 'w2', 'a2'])
@@ -117,7 +125,11 @@ test('lines of several services come in the order of their times, and the newest
   ])
 })
 
-/** Writes much more than the log may have, while a client follows it. @returns the lines that are left */
+/**
+ * Writes far more than the log's maximum size, and checks that a client that follows the log misses
+ * nothing.
+ * @returns the lines that remain in the log
+ */
 async function overfill(): Promise<string[]> {
   const maxBytes = 2 ** 18
   const tail = tailOf('web', maxBytes)
@@ -129,7 +141,8 @@ async function overfill(): Promise<string[]> {
     tail.finish()
     page = read({ after: page.next })
     followed.push(...readAll(page))
-    await new Promise(resolve => setImmediate(resolve)) // lets the tail hear that space was freed
+    // Yield to the event loop, so that the tail learns that space was freed.
+    await new Promise(resolve => setImmediate(resolve))
   }
   expect(followed.map(text => text.split(' ')[1])).toEqual(followed.map((_, index) => String(index)))
   expect(followed).toHaveLength(10_000)
@@ -159,7 +172,7 @@ test('a log also keeps its newest lines if the file system cannot free parts of 
   onTestFinished(() => {
     process.env['PATH'] = path
   })
-  process.env['PATH'] = '/nowhere' // `fallocate` fails
+  process.env['PATH'] = '/nowhere' // This makes `fallocate` fail.
   expect((await overfill()).length).toBeGreaterThan(500)
 })
 

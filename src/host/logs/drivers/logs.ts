@@ -5,36 +5,36 @@ import { type StoredLine, LogReader } from './log-reader.ts'
 import { deleteLog, type KeptLines, timesPath } from './log-tail.ts'
 import { LogTimes } from './log-times.ts'
 
-/** The log with HAProxy's standard output. No service can have this name. */
+/** The name of the log that holds HAProxy's standard output. Services can't use this name. */
 export const ACCESS_LOG = 'access'
 
-/** Chooses logs, and the line at which a page begins. */
+/** Selects the logs to read, and the line at which the page starts. */
 export interface LogQuery {
   readonly isWanted: (service: string) => boolean
-  /** The names of the logs, if the caller knows them. Default: all in the directory. */
+  /** The names of the logs, if the caller already knows them. Defaults to all logs in the directory. */
   readonly logs?: readonly string[]
-  /** Chooses lines by their text. Default: all. */
+  /** Filters lines by their text. By default, all lines are included. */
   readonly isShown?: ((text: string) => boolean) | undefined
   /**
-   * Continues after an earlier page: pass the field `next` of that page. A log without a position here
-   * is read from its beginning.
+   * To continue after an earlier page, set this to that page's `next`. A log that isn't in the map is
+   * read from its beginning.
    */
   readonly after?: LogPositions | undefined
-  /** Chooses the lines since this time. Ignored if the field `after` is set. */
+  /** Selects the lines written at or after this time. Ignored if `after` is set. */
   readonly sinceMs?: number | undefined
-  /** Chooses this many of the newest lines. Ignored if the field `after` is set. */
+  /** Selects this many of the newest lines. Ignored if `after` is set. */
   readonly last?: number | undefined
 }
 
 /** For each log, the position after the last line that was read. */
 export type LogPositions = ReadonlyMap<string, number>
 
-/** One page of log lines. It has at most about 256 KiB. */
+/** One page of log lines, limited to about 256 KiB. */
 export interface ServiceLogPage {
-  /** The lines, in the order of their times. */
+  /** The lines, oldest first. */
   readonly lines: readonly ServiceLine[]
   readonly next: LogPositions
-  /** True if there are more lines now. */
+  /** True if more lines are already available after this page. */
   readonly more: boolean
 }
 
@@ -48,8 +48,8 @@ const PAGE_BYTES_MAX = 256 * 1024
 const SUFFIX = '.log'
 
 /**
- * Returns the service or replica that a log or an instance's key belongs to. For example, `web.b` and
- * `web.predeploy` belong to `web`, and `web.2.b` belongs to `web.2`.
+ * Returns the name of the service or replica that a log name or instance key belongs to. For example,
+ * `web.b` and `web.predeploy` belong to `web`, and `web.2.b` belongs to `web.2`.
  */
 export function serviceOf(key: string): string {
   return key.replace(/\.[a-z]+$/, '')
@@ -61,7 +61,9 @@ export function logNames(directory: string): string[] {
   return files.map(name => name.slice(0, -SUFFIX.length)).sort()
 }
 
-/** Reads lines of several services, also of those that do not run. */
+/**
+ * Reads one page of lines from the logs of several services, including services that aren't running.
+ */
 export function readLogs(directory: string, query: LogQuery): ServiceLogPage {
   using logs = new OpenLogs(directory, query)
   const positions = logs.positionsFor(query)
@@ -76,18 +78,18 @@ export function readLogs(directory: string, query: LogQuery): ServiceLogPage {
   return { lines, next: positions, more: false }
 }
 
-/** Logs of services that are gone are kept for a week after their last line. */
+/** How long the log of a removed service is kept after its last line: one week. */
 const KEEP_MS = 7 * 24 * 3_600_000
 /**
- * At most this many logs of removed services are kept. There can be many, if a deployment gives each
+ * The maximum number of logs to keep for removed services. They can pile up if a deployment gives each
  * version of a service a new name.
  */
 const GONE_LOGS_MAX = 20
 
 /**
- * Deletes the logs of removed services, after a week or if there are too many such logs. A log is not
- * deleted while it has lines that a sink has not confirmed. Together, these logs may use as much space
- * as one log may. If they use more, the older ones are emptied.
+ * Deletes the logs of removed services after a week, or earlier if there are too many of them. A log is
+ * kept while it has lines that a sink hasn't confirmed. All logs that are kept for this reason share
+ * the size limit of a single log, and the older ones are emptied if they exceed it.
  */
 export function deleteOldLogs(
   directory: string,
@@ -110,8 +112,8 @@ export function deleteOldLogs(
 }
 
 /**
- * Returns how many bytes of a log are not shipped yet, and the limit for them. Undefined if all are
- * shipped.
+ * Returns how many bytes of a log haven't been shipped yet, and the maximum number of bytes to keep for
+ * sinks. Returns undefined if nothing is waiting to be shipped.
  */
 function unshippedOf(path: string, keptLines: KeptLines | undefined) {
   if (keptLines === undefined || !existsSync(timesPath(path))) return undefined
@@ -158,7 +160,8 @@ class OpenLogs implements Disposable {
       try {
         this.#readers.set(log, new LogReader(join(directory, `${log}${SUFFIX}`), isShown))
       } catch (failure) {
-        if (!hasCode(failure, 'ENOENT')) throw failure // it was just deleted, or has no times yet
+        // ENOENT means the log was just deleted, or has no `.times` file yet.
+        if (!hasCode(failure, 'ENOENT')) throw failure
       }
     }
   }

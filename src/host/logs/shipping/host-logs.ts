@@ -20,8 +20,11 @@ export type Content = Pick<LogRecord, 'text' | 'severity' | 'request'> & { reado
 export interface HostLogs {
   readonly node: string
   readonly eventLog: Pick<EventLog, 'read' | 'firstIndex' | 'lastIndex' | 'bytesAfter'>
-  /** Interprets a stored line, as `muster logs` does. @returns undefined for a line that is not shipped */
+  /**
+   * Parses a stored line in the same way as `muster logs`.
+   * @returns undefined if the line shouldn't be shipped
+   */
   readonly contentOf: (log: string, text: string) => Content | undefined
-  /** Returns the sentence for a record of the history. */
+  /** Describes an entry of the event log in one sentence. */
   readonly sentenceOf: (event: EventLogRecord) => string
 }

@@ -16,20 +16,23 @@ export interface PartQuery {
   readonly after: Position | undefined
   readonly bytesMax: number
   /**
-   * The current Unix time. Undefined if no more lines will come. Then the last line is returned at once,
-   * without waiting for the rest of a stack trace.
+   * The current Unix time in milliseconds, or undefined if no more lines will be written. If it is
+   * undefined, the last line is returned immediately, without waiting for the rest of a stack trace.
    */
   readonly wallMs: number | undefined
 }
 
-/** This overhead is counted for each line, so that a page of very short lines has at most 4,000 records. */
+/**
+ * A fixed overhead that is added to the size of each line, so that even a page of very short lines has
+ * at most about 4,000 records.
+ */
 const OVERHEAD_BYTES = 64
 /** An allowance for file timestamps, which lag a few milliseconds behind the clock. */
 const FILE_TIME_MS = 20
 /**
- * The longest extra wait before the last record of a log is shipped. It applies if the file has more
- * output, which has no timestamp yet and may belong to the record. The wait needs a limit, because that
- * output can be a line that never ends.
+ * The maximum extra time to hold back a log's last record if the file has more output without a
+ * timestamp yet, which may belong to that record. The wait is limited because that output could be a
+ * line that is never finished.
  */
 const UNREAD_MS_MAX = 3_000
 
@@ -55,10 +58,11 @@ export function readPart(reader: LogReader, make: Records, query: PartQuery): Pa
   }
 
   if (query.after !== undefined && query.after.generation !== generation) {
-    if (reader.end === 0) return { ...part(false), next: query.after } // the gap gets the time of the first line
+    // Wait for the first line, because the gap record uses its timestamp.
+    if (reader.end === 0) return { ...part(false), next: query.after }
     records.push(make.ofUnknownGap(0, reader.timeAt(0)))
   }
-  if (offset > reader.end) return part(false) // after a power failure, the times can be behind the lines
+  if (offset > reader.end) return part(false) // After a power failure, the timestamps can lag behind the lines.
   for (const line of reader.after(offset)) {
     if (make.isOfService && group?.add(line) === true) continue
     if (group !== undefined) take(group)

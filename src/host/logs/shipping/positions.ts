@@ -1,6 +1,6 @@
 /**
- * The place up to which a log was read. For the event log, `offset` is the index of the last record that
- * was read.
+ * How far a log has been read. For the event log, `offset` is the index of the last record that was
+ * read.
  */
 export interface Position {
   readonly generation: string
@@ -11,8 +11,8 @@ export interface Position {
 export type Positions = ReadonlyMap<string, Position>
 
 /**
- * The names of the two logs that belong to no service. They cannot collide with a service, because no
- * service has a dot in its name.
+ * The names of the agent's own log and of the event log. They can't collide with a service's log,
+ * because service names can't contain a dot.
  */
 export const AGENT_LOG = 'muster.agent'
 export const HISTORY = 'muster.history'

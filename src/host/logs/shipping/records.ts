@@ -7,12 +7,12 @@ import { AGENT_LOG, HISTORY } from './positions.ts'
 
 const WARNING = 4
 /**
- * The most characters of a line in the agent's own log. Even with three bytes per character, the line
- * fits into `LINE_BYTES_MAX`.
+ * The maximum length of a line in the agent's own log. Even at three bytes per character, the line fits
+ * into `LINE_BYTES_MAX`.
  */
 const OWN_CHARACTERS_MAX = 5_000
 
-/** Makes the records of one generation of one log. */
+/** Creates the `LogRecord`s for one generation of one log. */
 export class Records {
   /** True if this is the log of a service. Only those logs are searched for stack traces. */
   readonly isOfService: boolean
@@ -29,7 +29,10 @@ export class Records {
     this.isOfService = this.#origin.dataset === 'service'
   }
 
-  /** Returns undefined for a line that is not shipped, such as an empty one. */
+  /**
+   * Converts a stored line to a record. Returns undefined if the line shouldn't be shipped, for example
+   * because it is empty.
+   */
   ofLine(offset: number, storedAtMs: number, stored: string): LogRecord | undefined {
     const content = stored === '' ? undefined : this.#contentOf(stored)
     if (content === undefined) return undefined
@@ -96,7 +99,7 @@ function originOf(log: string): Pick<LogRecord, 'dataset' | 'service' | 'instanc
   return { dataset: 'service', service, instance: instance === service ? undefined : instance }
 }
 
-/** Formats a line of the agent for its file. */
+/** Formats a line of the agent's own log for storage, as `TIME SEVERITY TEXT`. */
 export function formatOwnLine({ atMs, severity, text }: OwnLine): string {
   return `${Math.round(atMs)} ${severity} ${text.slice(0, OWN_CHARACTERS_MAX).replaceAll('\n', ' ')}\n`
 }

@@ -3,8 +3,8 @@ import type { CopyAttempt } from '../copy-log.ts'
 import type { SinkStatus } from '../record.ts'
 
 /**
- * The shortest pauses between warnings about a sink. Warnings are shipped too. Without a pause, each
- * warning that the sink rejects would cause another warning.
+ * The minimum intervals between warnings about a sink. Warnings are shipped too, so without this limit,
+ * each warning that the sink rejects would cause another one.
  */
 const WARNING_PAUSE_MS = { failure: 60_000, rejection: 3_600_000 }
 const PROBLEM_CHARACTERS_MAX = 500
@@ -12,7 +12,7 @@ const CANNOT_SHIP =
   'cannot ship logs; trying again. The lines are buffered on this host, up to log.ship_max_bytes for each log'
 const REJECTED = 'a log sink permanently rejected some records; muster logs still has them'
 
-/** Counts what a sink has taken, and logs when it fails. */
+/** Counts the records that a sink has accepted or rejected, and logs a warning when the sink fails. */
 export class SinkHealth {
   readonly #deps: Pick<Deps, 'clock' | 'log'>
   #shippedRecords = 0

@@ -9,27 +9,38 @@ import type { LogSink } from '../sink.ts'
 export interface ShippingSettings {
   readonly ship: ShipSettings
   readonly ship_max_bytes: number
-  /** The place for a copy of the access log: a file, or the host's syslog with the number of a facility. */
+  /**
+   * Where to send a copy of the access log: either to a file, or to the host's syslog with the given
+   * facility number.
+   */
   readonly accessLog?: { readonly path: string } | { readonly facility: number } | undefined
 }
 
 /** A sink as the settings describe it. */
 export interface SinkSpec {
-  /** The key in `log.ship`, or `access_log`. The positions are saved under this name. */
+  /** The sink's key in `log.ship`, or `access_log`. The sink's positions are saved under this name. */
   readonly name: string
-  /** The sink is created again when its settings change. */
+  /** The sink's settings. The sink is recreated whenever they change. */
   readonly settings: object
-  /** The filter: the only log that the sink gets. Default: all logs, and the history. */
+  /**
+   * If set, the sink receives only this log. By default, it receives all logs, including the event log.
+   */
   readonly onlyLog?: string
-  /** True if a new sink begins with the next line. Default: it begins with the oldest line. */
+  /**
+   * If true, a new sink only receives the lines written from now on. By default, it starts at the
+   * oldest line.
+   */
   readonly skipsOldLines?: boolean
   readonly create: (deps: Deps) => Promise<LogSink<LogRecord>>
 }
 
-/** Creates a sink without I/O, and never throws. A problem with the settings, such as a missing file, is an error of `write`. */
+/**
+ * Creates a sink. It does no I/O and never throws, so a problem with the settings, such as a missing
+ * file, is only reported by `write`.
+ */
 type CreateSink<Settings> = (settings: Settings, deps: Deps) => LogSink<LogRecord>
 
-/** The sinks that `log.ship` can name. */
+/** Loaders for the sinks that can be configured in `log.ship`. */
 const SINKS: {
   readonly [Name in keyof ShipSettings]-?: () => Promise<CreateSink<NonNullable<ShipSettings[Name]>>>
 } = {
@@ -57,7 +68,7 @@ function accessLogSink(settings: NonNullable<ShippingSettings['accessLog']>): Si
     name: ACCESS_LOG_SINK,
     settings,
     onlyLog: ACCESS_LOG,
-    skipsOldLines: true, // the host's syslog would give half a million old requests the time of today
+    skipsOldLines: true, // Syslog would stamp up to half a million old requests with today's time.
     create: async () =>
       'path' in settings
         ? (await import('../drivers/sinks/file.ts')).textFileSink(settings.path)
@@ -65,7 +76,7 @@ function accessLogSink(settings: NonNullable<ShippingSettings['accessLog']>): Si
   }
 }
 
-/** True if a log passes the filter of a sink. */
+/** Returns true if the sink should receive the given log. */
 export function takesLog({ onlyLog }: Pick<SinkSpec, 'onlyLog'>, log: string): boolean {
   return onlyLog === undefined || onlyLog === log
 }

@@ -2,10 +2,10 @@ import type { StoredLine } from '../drivers/log-reader.ts'
 import { LINE_BYTES_MAX } from '../line-splitter.ts'
 
 /**
- * The state of the stack trace parser: the part of an error that the last line belongs to.
+ * The state of the stack trace parser, which is the part of an error that the last line belongs to.
  * - `none`: an ordinary line, which can still turn out to be the first line of a stack trace
- * - `heading`: a logger's own line, which the error may follow
- * - `source`: the line of code that Node prints before an error
+ * - `heading`: a log message that reports an error, and may be followed by the error itself
+ * - `source`: the source code excerpt that Node prints before an error
  */
 type Part =
   | 'none'
@@ -21,14 +21,14 @@ type Part =
 
 const RECORD_BYTES_MAX = 64 * 1024
 /**
- * The longest pause between two lines of one record. One limit applies after the first line, the other
- * inside a stack trace. The last line of a log waits this long before it is shipped, because another
- * line may follow.
+ * The maximum pause between two lines of the same record, either after its first line or inside a stack
+ * trace. The last line of a log is held back this long before it is shipped, because another line may
+ * follow.
  */
 const PAUSE_MS_MAX = { afterFirstLine: 300, inTrace: 2_000 }
 /**
- * The longest pause between the lines of a multi-line error message. Such lines can have any text, so
- * they are recognized by being written together.
+ * The maximum pause between the lines of a multi-line error message. Such lines can contain any text,
+ * so they can only be recognized by being written at nearly the same time.
  */
 const MESSAGE_PAUSE_MS_MAX = 50
 
@@ -39,7 +39,7 @@ const MESSAGE_PAUSE_MS_MAX = 50
 const TRACE_MS_MAX = 10_000
 
 const HEADING = /^.{0,200}(error|exception|critical|fatal|severe|warn|fail)/i
-/** The first line of an error in Node, Java, .NET and Ruby. */
+/** Matches the first line of an error in Node, Java, .NET and Ruby. */
 const ERROR =
   /^(Exception in thread |Unhandled exception\. |[\w.$]{0,200}(Error|Exception)( \[\w+\])?(:|$)|\S{1,300}:\d+:in .*\)$)/
 /**
@@ -47,15 +47,18 @@ const ERROR =
  * begin like that.
  */
 const QUALIFIED_ERROR = /^\w+\.[\w.$]{1,200}(Error|Exception)(:|$)/
-/** Matches the start of a logger's record: a time, an address, a level, or JSON. */
+/** Matches the typical start of a new log message: a timestamp, an IP address, a log level or JSON. */
 const LOG_RECORD =
   /^(\W?\d+[-/:.]\d+[-/:.]\d|\{"|\w+=|[A-Z], \[|\W?(\w{3} ){1,2} ?\d+ \d\d:|\W?(trace|debug|info|notice|warn|warning|error|critical|fatal)\b)/i
 const NODE_SOURCE = /^(node:|file:|\/)\S{1,300}:\d+$/
 const NODE_VERSION = /^Node\.js v\d/
-/** A frame of a stack trace in Java, Node, .NET, Ruby and PHP. */
+/** Matches a stack frame in Java, Node, .NET, Ruby and PHP. */
 const FRAME = /^\s+at \S|^\tfrom \S+:\d|^Stack trace:$/
 const JAVA_CAUSE = /^Caused by: /
-/** Matches a line that continues a stack trace. Node prints the fields of an error in braces, and PHP numbers its frames. */
+/**
+ * Matches a line that continues a stack trace. Node prints the fields of an error in braces, and PHP
+ * numbers its frames.
+ */
 const AFTER_FRAME = /^([ \t]|\}$|#\d+ )/
 const PYTHON = /^Traceback \(most recent call last\):$/
 const PYTHON_CHAIN =
@@ -66,8 +69,9 @@ const GO_LINE =
 const INDENTED = /^[ \t]/
 
 /**
- * The lines that form one record: a single line, or a whole stack trace. The grouping depends only on
- * the stored texts and times, so the next agent builds the same records.
+ * The lines that form one record: either a single line or a whole stack trace. The grouping depends
+ * only on the stored text and timestamps, so the same records are built again after a restart of the
+ * agent.
  */
 export class LineGroup {
   readonly first: StoredLine
@@ -90,13 +94,17 @@ export class LineGroup {
     return this.#last.end
   }
 
-  /** @returns false if the line does not belong to this group */
+  /**
+   * Appends the line if it continues this group.
+   * @returns false if the line doesn't belong to the group
+   */
   add(line: StoredLine): boolean {
     const part = partAfter(this.#part, line.text, line.atMs - this.#last.atMs)
     if (part === undefined || line.begin !== this.end || this.msSinceComplete(line.atMs) > 0)
       return false
     if (line.atMs - this.first.atMs > TRACE_MS_MAX) return false
-    // The pieces of a long line must not get a newline between them. A character has up to 4 bytes.
+    // Don't join the pieces of an overlong line, which would put a newline between them. The limit
+    // allows for a UTF-8 character of up to 4 bytes.
     if (this.#last.end - this.#last.begin > LINE_BYTES_MAX - 4) return false
     const bytes = (this.#bytes ?? Buffer.byteLength(this.#text)) + 1 + Buffer.byteLength(line.text)
     if (bytes > RECORD_BYTES_MAX) return false
@@ -108,8 +116,8 @@ export class LineGroup {
   }
 
   /**
-   * Returns for how long the group has been complete at the time `wallMs`. The result is negative while
-   * a line can still join. Setting the clock back also completes the group.
+   * Returns how long the group has been complete at the time `wallMs`. The result is negative while
+   * another line can still be added. A clock that is set back also makes the group complete.
    */
   msSinceComplete(wallMs: number): number {
     const isInTrace = this.#last !== this.first || this.#part === 'python' || this.#part === 'go'

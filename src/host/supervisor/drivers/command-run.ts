@@ -10,11 +10,12 @@ interface CommandRunDeps extends Pick<Deps, 'clock' | 'log'> {
 }
 
 /**
- * One run of a service's `pre_deploy` command, or of a scheduled service. Like a service, it keeps running if
- * the agent is killed, because an interrupted migration is worse than a migration whose result is lost.
+ * One run of a service's `pre_deploy` command, or of a scheduled service. Like a service, the command
+ * keeps running if the agent is killed, because interrupting a migration is worse than losing its
+ * result.
  */
 export class CommandRun {
-  /** Resolves when the command has ended, and its files are removed. Never rejects. */
+  /** Resolves once the command has exited and its files have been removed. Never rejects. */
   readonly ended: Promise<RunEnd>
   readonly #spec: ServiceSpec
   readonly #deps: CommandRunDeps
@@ -29,8 +30,10 @@ export class CommandRun {
   #closing: Promise<void> | undefined
 
   /**
-   * @param spec from `preDeploySpecOf` or `scheduledSpecOf`
-   * @param how `adopt`: only watches the command that an earlier agent has started
+   * Starts or adopts the command.
+   * @param spec the result of `preDeploySpecOf` or `scheduledSpecOf`
+   * @param how `start` runs the command, while `adopt` only watches a command that the previous agent
+   *   started
    */
   constructor(spec: ServiceSpec, how: 'start' | 'adopt', deps: CommandRunDeps) {
     this.#spec = spec
@@ -61,8 +64,8 @@ export class CommandRun {
   }
 
   /**
-   * Returns the output lines after the first `count` lines, as far as they are still in memory. The
-   * returned `count` is the total number of lines so far.
+   * Returns the output lines after the first `count` lines, leaving out any that are no longer in
+   * memory. The returned `count` is the total number of lines so far.
    */
   outputAfter(count: number): { readonly lines: readonly string[]; readonly count: number } {
     const { lines } = this.#output
@@ -76,13 +79,14 @@ export class CommandRun {
     this.#stopCause ??= cause
     this.#startAbort.abort()
     this.#timer?.cancel()
-    // The command is often a shell, whose children do the work. A container takes signals only as a whole.
+    // By default, signal every process, because the command is often a shell whose children do the
+    // work. In a container, only the main process can be signaled.
     const to = this.#spec.image === undefined ? (this.#spec.stop.to ?? 'all') : 'main'
     void this.#signal(this.#spec.stop.signal, to)
     this.#timer = this.#deps.clock.after(killAfterMs, () => void this.#signal('SIGKILL', 'all'))
   }
 
-  /** Ends the watch. The command keeps running for the next agent. */
+  /** Stops watching the command, but leaves it running so that the next agent can adopt it. */
   async detach(): Promise<void> {
     this.#startAbort.abort()
     await this.#started

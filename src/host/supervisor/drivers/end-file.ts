@@ -5,13 +5,13 @@ import { hashOf, type ServiceSpec } from '../spec.ts'
 
 export interface End {
   readonly reason: ServiceReason
-  /** The time of the end, in milliseconds since 1970. */
+  /** When the service exited, in milliseconds since the Unix epoch. */
   readonly at: number
 }
 
 /**
- * A file that tells the next agent that a service has ended, and must not start again. It is valid until
- * the next boot, and only while the service's settings stay the same.
+ * A file that tells the next agent that a service has exited and must not be started again. It is only
+ * valid until the next boot, and only while the service's settings stay the same.
  */
 export class EndFile {
   readonly #path: string
@@ -28,11 +28,11 @@ export class EndFile {
       const isValid = holdsFor === scopeOf(spec) && typeof reason.code === 'string' && at > 0
       return isValid ? { reason, at } : undefined
     } catch {
-      return undefined // missing or damaged
+      return undefined // The file is missing or damaged.
     }
   }
 
-  /** Saves how the service has ended. If `end` is undefined, deletes the file. */
+  /** Saves how and when the service exited, or deletes the file if `end` is undefined. */
   save(spec: ServiceSpec, end: End | undefined): void {
     try {
       if (end === undefined) rmSync(this.#path, { force: true })

@@ -12,20 +12,20 @@ import {
 } from '../../../base/tools/index.ts'
 import type { ServiceSpec } from '../spec.ts'
 
-/** The maximum size of an `env_file`. The kernel takes about 2 MiB of variables. */
+/** The maximum size of an `env_file`. The kernel only accepts about 2 MiB of environment variables. */
 const BYTES_MAX = 2 ** 20
 /**
- * The timeout of the child process that reads the file. The application's user could suspend that
- * process with a signal, and the agent is blocked while it waits.
+ * The timeout for the child process that reads the file. It is needed because the agent is blocked
+ * while it waits, and the application's user could suspend that process with a signal.
  */
 const READ_MS_MAX = 3_000
 const NOBODY = 65_534
 
 /**
- * Reads one file of `env_file`. If a user other than root can change the path, the file could be a link
- * to root's secrets. So such a file is not read as root. It is read as the service's `user`, or, if
- * there is none, as the user who can change the path.
- * @throws an error with a message for the operator, or the system's error
+ * Reads one of a service's `env_file` files. If a user other than root can change the path, the file
+ * isn't read as root, because it could be a link to root's secrets. It is instead read as the service's
+ * `user` or, if there is none, as the user who can change the path.
+ * @throws an error with a message for the operator, or a file system error
  */
 export function readEnvFile(path: string, user: string | undefined): string {
   const stats = statSync(path)
@@ -40,7 +40,8 @@ export function readEnvFile(path: string, user: string | undefined): string {
   const [file, ...args] = [...commandAs(account), systemProgram('dd'), `if=${path}`]
   const { status, stdout, stderr, error } = spawnSync(
     file,
-    [...args, 'iflag=nonblock', 'status=none'], // meanwhile, the file may have become a pipe
+    // `nonblock` is needed in case the file has been replaced by a pipe.
+    [...args, 'iflag=nonblock', 'status=none'],
     { env: {}, encoding: 'utf8', maxBuffer: BYTES_MAX, timeout: READ_MS_MAX, killSignal: 'SIGKILL' },
   )
   if (status === 0 && error === undefined) return stdout
@@ -52,8 +53,9 @@ export function readEnvFile(path: string, user: string | undefined): string {
 }
 
 /**
- * Returns the account that reads the file: the owner of this path entry. If root owns the entry,
- * returns the user `nobody` instead, with the entry's group if that group can change the entry.
+ * Chooses the account under which to read the file, which is normally the owner of this path entry. If
+ * root owns the entry, returns `nobody` instead, with the entry's group if that group can change the
+ * entry.
  */
 function ownerOf({ uid, gid, sharedWith }: PathEntry) {
   if (uid !== 0)
@@ -62,14 +64,17 @@ function ownerOf({ uid, gid, sharedWith }: PathEntry) {
   return { name: 'nobody', uid: NOBODY, gid: group, groups: [group] }
 }
 
-/** Reads the files of a service's `env_file`. @throws an error that names the file */
+/**
+ * Reads and parses all files in a service's `env_file` setting.
+ * @throws an error whose message names the file that couldn't be read
+ */
 export function readEnvFiles(
   { env_file = [], user, image }: Pick<ServiceSpec, 'env_file' | 'user' | 'image'>,
   world = { readEnvFile },
 ): NonNullable<ServiceSpec['envFiles']> {
   return env_file.map(path => {
     try {
-      // The user of a container is no user of this host.
+      // A container's `user` isn't an account on this host.
       const text = world.readEnvFile(path, image === undefined ? user : undefined)
       return { path, variables: parseEnvFile(text) }
     } catch (cause) {

@@ -5,13 +5,19 @@ import type { ServiceStatus } from '../status.ts'
 import { hasSlices, readRefusals, scopeOf, tasksOf } from './process/slices.ts'
 import { sharedMemoryOf } from './process/writable-layer.ts'
 
-/** An alert stays this long after its limit was last met. */
+/** How long an alert stays active after its limit was last reached. */
 const ALERT_MS = 600_000
 
-/** Reads which limits the services of this host have met. The kernel enforces them. */
+/**
+ * Detects which resource limits this host's services have reached, and reports them as alerts. The
+ * limits themselves are enforced by the kernel.
+ */
 export class LimitWatch {
   readonly #clock: Clock
-  /** The refusals of each cgroup at the last look. Those before the first look may be months old. */
+  /**
+   * How often each cgroup had hit its task limit as of the last check. It is undefined until the first
+   * check, whose counts only serve as a baseline because they may be months old.
+   */
   #refusals: ReadonlyMap<string, number> | undefined
   readonly #met = new Map<string, { readonly alert: ServiceAlert; readonly untilMs: number }>()
   #unlimited: ServiceAlert[] = []

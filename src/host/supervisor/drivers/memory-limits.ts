@@ -23,23 +23,25 @@ interface GuardDeps extends MemoryLimitsDeps {
 }
 
 /**
- * The pause between two memory samples: `timesSample` times as long as the last sample took, within the
- * limits. A sample reads all of /proc, so it is slow on a host with many processes.
+ * The pause between two memory samples is `timesSample` times the duration of the last sample, clamped
+ * between `msMin` and `msMax`. A sample reads all of /proc, so it is slow on a host with many
+ * processes.
  */
 const PAUSE = { msMin: 500, msMax: 2_000, timesSample: 50 }
 /**
- * The pause between two looks at the host's memory. It is the time in which a program that takes `bytesPerMs` would
- * reach the reserve, within the limits. earlyoom works alike.
+ * The pause between two checks of the host's memory. It is the time that a program allocating
+ * `bytesPerMs` would need to reach the memory reserve, clamped between `msMin` and `msMax`. earlyoom
+ * uses the same approach.
  */
 const HOST_PAUSE = { msMin: 50, msMax: 1_000, bytesPerMs: 2 * 2 ** 20 }
 /** The pause between two samples of all instances, while the host has enough memory. */
 const GROWTH_SAMPLE_MS = 15_000
-/** The time in which the kernel frees the memory of a killed instance. */
+/** How long to give the kernel to free the memory of a killed instance. */
 const FREE_MS = 500
 
 /**
- * Measures the memory of each ready or stopping instance that has a `mem_limit`, and reports it to the
- * supervisor. Repeats that until `signal` aborts.
+ * Periodically measures the memory of each ready or stopping instance that has a `mem_limit`, and
+ * reports it to the supervisor. Runs until `signal` aborts.
  */
 export async function watchMemoryLimits(
   { clock, supervisor, measureMemory }: MemoryLimitsDeps,
@@ -56,7 +58,7 @@ export async function watchMemoryLimits(
     await supervisor.waitUntil(() => limited().length > 0, undefined, signal)
     const startedMs = clock.nowMs()
     const measured = signal.aborted ? [] : await measureMemory(limited())
-    // The largest replica gets the first turn.
+    // Report the largest replica first, so that it is the first to be replaced.
     for (const { instanceId, bytes } of measured.toSorted((a, b) => b.bytes - a.bytes))
       supervisor.reportMemory(instanceId, bytes)
     await sleep(clock, pauseAfter(clock.nowMs() - startedMs), signal).catch(() => undefined)
@@ -64,8 +66,9 @@ export async function watchMemoryLimits(
 }
 
 /**
- * Kills the instance that has grown most when the host is nearly out of memory, until `signal` aborts. The kernel
- * would act only after all services have stalled, and would kill the largest single process.
+ * Watches the host's memory until `signal` aborts. When the host is nearly out of memory, kills the
+ * instance that has grown the most. The kernel's OOM killer would only act once all services had
+ * stalled, and would pick the largest single process.
  */
 export async function guardHostMemory(deps: GuardDeps, signal: AbortSignal): Promise<void> {
   const { clock, readMemory } = deps
@@ -78,13 +81,14 @@ export async function guardHostMemory(deps: GuardDeps, signal: AbortSignal): Pro
       HOST_PAUSE.msMax,
       Math.max(HOST_PAUSE.msMin, spareBytes / HOST_PAUSE.bytesPerMs),
     )
-    // A host can stay full for a long time, and a sample is slow.
+    // Sampling is slow and a host can stay short of memory for a long time, so only take an extra
+    // sample once usage has grown by another step.
     const stepBytes = memoryReserveOf(host.totalBytes) / (spareBytes < 0 ? 8 : 1)
     const isWorse = isShort(host) && host.usedBytes > last.usedBytes + stepBytes
     const isDue = clock.nowMs() >= last.atMs + GROWTH_SAMPLE_MS
     last.usedBytes = Math.min(last.usedBytes, host.usedBytes)
     if (isWorse || isDue) {
-      // /proc can refuse a read for want of memory. The next sample follows.
+      // Reading /proc can fail when memory is low. Ignore that, because another sample follows.
       const hasKilled = await guard.sample({ isUsual: isDue }).catch(() => false)
       last = { atMs: clock.nowMs(), usedBytes: hasKilled ? 0 : host.usedBytes }
       if (hasKilled) pauseMs = FREE_MS
@@ -97,7 +101,10 @@ class MemoryGuard {
   readonly #deps: GuardDeps
   readonly #signal: AbortSignal
   readonly #growth = new MemoryGrowth()
-  /** The instance whose `oom_score_adj` is raised. So the kernel takes it, too, if it is faster than the agent. */
+  /**
+   * The instance whose `oom_score_adj` has been raised, so that the kernel's OOM killer picks the same
+   * instance if it acts before the agent does.
+   */
   #raisedId: string | undefined
 
   constructor(deps: GuardDeps, signal: AbortSignal) {
@@ -106,7 +113,10 @@ class MemoryGuard {
   }
 
   /**
-   * @param isUsual false in a surge, whose sizes must not count as the usual ones
+   * Measures all instances, and kills the one that has grown the most if the host has run out of spare
+   * memory.
+   * @param isUsual false during a memory spike, whose measurements must not count as the instances'
+   *   usual sizes
    * @returns true if an instance was killed
    */
   async sample({ isUsual }: { readonly isUsual: boolean }): Promise<boolean> {

@@ -16,21 +16,30 @@ import {
 import type { ServiceSpec } from '../spec.ts'
 import type { ForeignListener } from '../status.ts'
 
-/** These programs of root listen for a service whose command is `docker run`. */
+/**
+ * The Docker programs, run by root, that listen on behalf of a service whose command is `docker run`.
+ */
 const ENGINE_PROGRAMS = ['docker-proxy', 'dockerd']
 
 /**
- * Finds out whether the sockets on the port of one instance are its own. Each socket is judged once.
- * All of /proc is read only for a socket that no descendant of the main process has.
+ * Checks whether the sockets that listen on an instance's port belong to that instance. Each socket is
+ * only classified once. The expensive scan of all of /proc is only needed for a socket that neither the
+ * main process nor its descendants hold.
  */
 export class PortCheck {
   foreignListener: ForeignListener | undefined
   readonly #spec: ServiceSpec
   readonly #pid: number
   readonly #log: Log
-  /** Maps the name of each socket on the port to its foreign holder, or to undefined if it is the instance's own. */
+  /**
+   * Maps the name of each socket on the port to a description of the foreign process that holds it, or
+   * to undefined if the socket belongs to the instance.
+   */
   #holders = new Map<string, string | undefined>()
-  /** The last foreign user that was seen. That user cannot cause another search by opening new sockets. */
+  /**
+   * The last foreign user that was seen on the port. It is cached so that this user can't trigger
+   * repeated scans of /proc by opening new sockets.
+   */
   #foreignUser: { readonly uid: number; readonly holder: string } | undefined
 
   constructor(spec: ServiceSpec, pid: number, log: Log) {
@@ -40,10 +49,12 @@ export class PortCheck {
   }
 
   /**
-   * Says why the instance must get no requests. An instance that was ready stays so while it still listens.
-   * The kernel then lets no other user take its connections, so a neighbour must not be able to stop it.
-   * @param sockets all listening sockets of this host
-   * @param hasAnswered true if somebody has just accepted a connection on the port
+   * Returns the reason why the instance must not get requests, or undefined if there is none. An
+   * instance that was ready stays ready as long as it still listens, because the kernel doesn't let
+   * another user take its connections. Otherwise, any user on the host could take the instance out of
+   * rotation.
+   * @param sockets all listening sockets on this host
+   * @param hasAnswered true if some process has just accepted a connection on the port
    */
   problem(
     sockets: readonly ListeningSocket[],
@@ -63,7 +74,11 @@ export class PortCheck {
       : undefined
   }
 
-  /** If gossip has no address of its own, the probe goes to 127.0.0.1, and balancers come to any other address. */
+  /**
+   * Returns true if the socket could receive requests that are meant for the service. If gossip has no
+   * specific address, the readiness check connects to 127.0.0.1, but load balancers may connect to any
+   * other address.
+   */
   #mayGetRequests({ ip }: ListeningSocket): boolean {
     const isAnyAddress = this.#spec.ip === '127.0.0.1' && this.#spec.isOnLoopback !== true
     return isConflicting(ip, this.#spec.ip) || (isAnyAddress && !isLoopback(ip))
@@ -85,7 +100,8 @@ export class PortCheck {
     for (const socket of fresh.filter(({ name }) => !files.has(name))) {
       const { uid, name } = socket
       if (uids.has(uid)) {
-        // Without a process, the socket has closed, or the agent may not see the files of the service.
+        // If no process holds the socket, it has been closed, or the agent isn't allowed to see the
+        // service's open files.
         const pids = pidsOf(socket)
         if (pids.length > 0 && !pids.some(pid => this.#worksForInstance(pid)))
           this.#holders.set(name, holderText(socket, pids[0]))
@@ -97,7 +113,10 @@ export class PortCheck {
     }
   }
 
-  /** True for a process in the instance's session, for a daemon that it may have started, and for the engine. */
+  /**
+   * Returns true if the process is in the instance's session, is a daemon that the instance may have
+   * started, or is part of Docker.
+   */
   #worksForInstance(pid: number): boolean {
     const [main, other] = [readProcess(this.#pid), readProcess(pid)]
     if (main === undefined || other === undefined || other.session === main.session) return true
@@ -114,7 +133,10 @@ function textOf(path: string): string {
   return readProc('', () => readFileSync(path, 'utf8'))
 }
 
-/** False if the service listens in another network namespace, whose sockets the agent does not see. */
+/**
+ * Returns true if `ip` is one of this host's addresses. Otherwise, the service listens in another
+ * network namespace, whose sockets the agent can't see.
+ */
 function isLocal(ip: string): boolean {
   const addresses = Object.values(networkInterfaces()).flat()
   return isLoopback(ip) || addresses.some(each => each?.address === ip)

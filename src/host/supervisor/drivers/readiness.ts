@@ -6,15 +6,19 @@ import type { ServiceSpec } from '../spec.ts'
 type ProbeResult = Awaited<ReturnType<typeof probe>>
 
 export interface Readiness extends ProbeResult {
-  /** Advice for the user. It is set if waiting is unlikely to help. */
+  /** Advice for the user, set if waiting longer is unlikely to make the check pass. */
   readonly advice?: ReadyAdvice
-  /** Set if the check has passed, but proves little, for example because it got a redirect. */
+  /**
+   * Set if the check passed but says little about the service's health, for example because the
+   * response was a redirect.
+   */
   readonly limit?: CheckLimit
 }
 
 /**
- * The advice for each HTTP status that suggests that the probe's request is wrong, such as a wrong path
- * or `Host` header, or that the application is broken. 502 and 503 are usual while a server starts.
+ * Maps HTTP statuses to advice. These statuses suggest either that the probe's request is wrong, such
+ * as its path or `Host` header, or that the application is broken. 502 and 503 aren't listed, because
+ * they are normal while a server starts.
  */
 const ADVICE: Readonly<Record<number, ReadyAdvice['code']>> = {
   400: 'ready-other-host',
@@ -26,13 +30,16 @@ const ADVICE: Readonly<Record<number, ReadyAdvice['code']>> = {
   500: 'ready-server-error',
 }
 const LOCATION_LENGTH_MAX = 200
-/** The wait for a port to become free. Killed children of the last run may still have the port. */
+/**
+ * How long to wait for a port to become free, because killed child processes of the previous run may
+ * still hold it.
+ */
 const PORT_WAIT = { pauseMs: 50, timeoutMs: 1_000 }
 
 /**
- * Checks once whether a service is ready. A redirect to HTTPS proves little, because a middleware sends
- * it even if every page is broken. So the check then retries the request, as a balancer would send it
- * for an HTTPS visitor. Never throws.
+ * Checks once whether a service is ready. A redirect to HTTPS says little, because middleware sends it
+ * even if every page is broken. In that case, the check repeats the request as a load balancer would
+ * send it for an HTTPS client. Never throws.
  */
 export async function checkReadiness(
   target: ProbeTarget,
@@ -56,9 +63,9 @@ export async function checkReadiness(
 }
 
 /**
- * Waits briefly until the service's port is free, before a start. If another program had the port, its
- * responses would pass the readiness check.
- * @throws LaunchError if the port stays taken
+ * Waits briefly for the service's port to become free before the service starts. If another program
+ * were listening on the port, its responses would pass the readiness check.
+ * @throws LaunchError if the port is still in use
  */
 export async function untilPortIsFree({ ip, port }: ServiceSpec, clock: Clock): Promise<void> {
   if (port === undefined) return
@@ -72,7 +79,7 @@ export async function untilPortIsFree({ ip, port }: ServiceSpec, clock: Clock): 
     throw new LaunchError(`port ${port} is taken by ${holder}. Stop that program, or change the port`)
 }
 
-/** Returns `location` if it is the same page with HTTPS. */
+/** Returns `location` as a URL if it redirects to the same path over HTTPS, and undefined otherwise. */
 function httpsUrlOf(location: string | undefined, path: string): URL | undefined {
   if (location === undefined || !URL.canParse(location)) return undefined
   const url = new URL(location)

@@ -16,7 +16,7 @@ export interface SupervisorConfig {
   readonly stateDir: string
   /** Directory for the services' FIFOs. */
   readonly runDir: string
-  /** The socket of the container engine. Default `/var/run/docker.sock`. */
+  /** The path of Docker's socket. Defaults to `/var/run/docker.sock`. */
   readonly dockerSocket?: string
 }
 
@@ -40,7 +40,8 @@ export class Runtimes {
 
   /**
    * Creates the runtime for one instance.
-   * @param isWanted false if the service is no longer configured. Then `spec` may be only a placeholder
+   * @param isWanted false if the service is no longer configured, in which case `spec` may only be a
+   *   placeholder
    */
   create(
     key: string,
@@ -50,7 +51,8 @@ export class Runtimes {
     events: RuntimeEvents,
   ): Runtime {
     const paths = this.pathsOf(key)
-    // What runs may have been started with another configuration.
+    // Prefer the record over `spec`, because a running instance may have been started with a different
+    // configuration.
     const isContainer =
       isContainerRunning(paths.record) ??
       (spec.image !== undefined || (!isWanted && existsSync(paths.engineTime)))
@@ -59,7 +61,10 @@ export class Runtimes {
       : new ProcessRuntime(spec, paths, deps, events, next => this.#openVolumes(next))
   }
 
-  /** @throws LaunchError if a volume is lost */
+  /**
+   * Checks that a process may start with the service's volumes.
+   * @throws LaunchError if a volume is lost
+   */
   async #openVolumes(spec: ServiceSpec): Promise<void> {
     await this.guard
       .start(this.volumeUserOf(spec), async () => {})
@@ -72,7 +77,10 @@ export class Runtimes {
     return pathsOf(name, this.#config.stateDir, this.#config.runDir)
   }
 
-  /** @throws StateDirError if the name of a service makes a path too long */
+  /**
+   * Checks that the paths of every service's files are short enough.
+   * @throws StateDirError if a service's name makes a path too long
+   */
   assertPathsValid(services: readonly ServiceSpec[]): void {
     for (const { name, pre_deploy, scale, schedule } of services) {
       this.pathsOf(pre_deploy === undefined ? name : `${name}${PRE_DEPLOY_SUFFIX}`)
@@ -82,7 +90,10 @@ export class Runtimes {
   }
 }
 
-/** @throws StateDirError */
+/**
+ * Creates the state and run directories if they are missing.
+ * @throws StateDirError if the agent can't write to them
+ */
 export function makeDirectories(config: SupervisorConfig): void {
   for (const path of [config.stateDir, config.runDir]) {
     try {

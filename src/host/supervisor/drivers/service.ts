@@ -36,25 +36,29 @@ import { PortCheck } from './port-check.ts'
 import { checkReadiness, untilPortIsFree } from './readiness.ts'
 
 export interface ServiceDeps extends Deps {
-  /** Each start waits for this function. The instance has its port by then. */
+  /** Called and awaited before each start, after the instance's port has been assigned. */
   readonly beforeStart?: () => Promise<void> | undefined
   readonly createRuntime: (events: RuntimeEvents) => Runtime
   readonly endFile: EndFile
-  /** The newest specification, or undefined if the service is no longer wanted. */
+  /** Returns the latest spec, or undefined if the service is no longer wanted. */
   readonly wantedSpec: () => ServiceSpec | undefined
   readonly onChange: (status: ServiceStatus) => void
   readonly onOutput: (line: string) => void
 }
 
-/** If `finish` ends with this status, the service is not restarted. The number is S6's. */
+/**
+ * If the `finish` command exits with this status, the service isn't restarted. s6 uses the same number.
+ */
 const GIVE_UP_STATUS = 125
 
-/** Runs one service: performs the effects of `ServiceCore`, and reports the results to it. */
+/**
+ * Runs one service. It performs the effects that `ServiceCore` requests, and reports the results back
+ * to it.
+ */
 export class Service implements ManagedService {
   readonly key: string
   /**
-   * Resolves when the instance that an earlier agent left running is adopted, or none was
-   * found.
+   * Resolves once an instance that the previous agent left running has been adopted, or none was found.
    */
   readonly adopting: Promise<void>
   readonly owner: Owner
@@ -67,13 +71,16 @@ export class Service implements ManagedService {
   successorProblem: string | undefined
   wasReady = false
   holdsData = false
-  /** True until the supervisor knows whether an earlier agent has left an instance. */
+  /** True until the supervisor knows whether the previous agent left an instance running. */
   isUnknown = true
-  /** True during adoption and removal. The supervisor takes no steps for a busy service. */
+  /**
+   * True while the service is being adopted or removed. The supervisor doesn't start or stop a busy
+   * service.
+   */
   isBusy = true
   /** Resolves when the last start has succeeded or failed. */
   spawning: Promise<void> = Promise.resolve()
-  /** Resolves when the command `finish` of the last instance has ended. */
+  /** Resolves once the previous instance's `finish` command has exited. */
   #finishing: Promise<void> = Promise.resolve()
   #finishAbort = new AbortController()
   #startAbort = new AbortController()
@@ -84,7 +91,7 @@ export class Service implements ManagedService {
   #instance: Instance | undefined
   #isAdopted = false
   #drainer: Drainer | undefined
-  /** Defined while the service waits for its pool's disruption budget. An abort ends the wait. */
+  /** Set while the service waits for its pool's disruption budget. Aborting it ends the wait. */
   #budgetWait: AbortController | undefined
   readonly #stopTimes = new StopTimes()
   #probeAbort = new AbortController()
@@ -93,7 +100,9 @@ export class Service implements ManagedService {
   #portCheck: PortCheck | undefined
   #memory: MemoryTrend | undefined
   #tooLarge: MemoryUse | undefined
-  /** The reason why the agent has killed the instance. It replaces the signal as the reason for the end. */
+  /**
+   * Why the agent killed the instance. It is reported as the reason for the exit instead of the signal.
+   */
   #killReason: ServiceReason | undefined
   /**
    * The output up to the moment of the stop signal. Later lines are about the shutdown, and do not
@@ -103,7 +112,7 @@ export class Service implements ManagedService {
   #drainAbort = new AbortController()
   readonly #queue: ServiceEffect[] = []
   #isApplying = false
-  /** The supervision has ended, but the process may still run. */
+  /** True once the agent has stopped supervising the service. Its process may still be running. */
   #isReleased = false
   #isReleasing = false
   #since: number
@@ -178,8 +187,8 @@ export class Service implements ManagedService {
   }
 
   /**
-   * True if the service has ended successfully. Then it is not run again, even after the agent is
-   * stopped and started.
+   * True if the service has exited successfully with its current settings. It then isn't run again,
+   * even after a restart of the agent.
    */
   get #isDone(): boolean {
     return this.state === 'exited' && this.#core.failure === undefined && this.#difference === undefined
@@ -194,7 +203,9 @@ export class Service implements ManagedService {
     return this.#budgetWait !== undefined
   }
 
-  /** Makes the supervisor replace the instance. A second call ends the wait for the disruption budget. */
+  /**
+   * Asks the supervisor to replace the instance. A second call ends the wait for the disruption budget.
+   */
   restart(): void {
     this.#budgetWait?.abort()
     this.hurry()
@@ -211,7 +222,7 @@ export class Service implements ManagedService {
     return this.#instance && readinessTargetOf(this.spec, this.#instance)
   }
 
-  /** Makes the supervisor replace the instance, because it is unhealthy. */
+  /** Asks the supervisor to replace the instance because it is unhealthy. */
   replace(cause: ReplaceCause): void {
     if (isBroken(cause)) this.#budgetWait?.abort()
     this.hurry()
@@ -221,7 +232,8 @@ export class Service implements ManagedService {
   }
 
   /**
-   * Records a memory sample. If a stopping instance reaches its limit, its grace period ends.
+   * Records a memory sample. If an instance that is stopping reaches its memory limit, its grace period
+   * is cut short.
    * @returns true if the instance should be replaced
    */
   addMemorySample(use: MemoryUse): boolean {
@@ -243,25 +255,31 @@ export class Service implements ManagedService {
     return verdict === 'near-limit'
   }
 
-  /** True if the instance is a process that should have its port. The engine holds the ports of a container. */
+  /**
+   * True if the instance is a process that is expected to listen on its port. It is false for a
+   * container, because Docker holds a container's ports.
+   */
   get needsPort(): boolean {
     const { state, spec } = this
     const isProcess = this.#instance !== undefined && this.#instance.isContainer !== true
     return isProcess && spec.port !== undefined && (state === 'starting' || state === 'ready')
   }
 
-  /** Takes a ready instance out of traffic if another process has taken its port. */
+  /** Takes a ready instance out of rotation if another process has taken over its port. */
   checkPort(sockets: readonly ListeningSocket[]): void {
     if (this.#portProblem(sockets, false) !== undefined) this.#apply(this.#core.lostPort(this.#nowMs()))
   }
 
-  /** Kills the instance without a drain. That counts as a crash, so the restart policy applies. */
+  /** Kills the instance without draining it. This counts as a crash, so the restart policy applies. */
   kill(reason: ServiceReason): void {
     this.#killReason = reason
     this.#signal('SIGKILL', 'all')
   }
 
-  /** Marks this replica as surplus. The cluster has enough other replicas, so it does not wait for the disruption budget. */
+  /**
+   * Marks this replica as surplus. Because the cluster has enough other replicas, this one doesn't wait
+   * for the disruption budget before it stops.
+   */
   markSurplus(urgency: Urgency): void {
     const mayWait = !this.mustRestart && this.replaceCause === undefined && !this.isSurplus
     this.#stopTimes.markSurplus(urgency, mayWait)
@@ -269,12 +287,18 @@ export class Service implements ManagedService {
     this.#budgetWait?.abort()
   }
 
-  /** Gives the next stop a long drain, so that open requests can finish. `hurry` ends it. */
+  /**
+   * Allows a long drain at the next stop, so that open requests can finish. `hurry` cuts the drain
+   * short.
+   */
   allowLongDrain(): void {
     this.#stopTimes.allowLongDrain()
   }
 
-  /** Lets the next stop wait for uploads and downloads, if the instance is healthy. `hurry` ends the wait. */
+  /**
+   * Lets the next stop wait for uploads and downloads, if the instance is healthy. `hurry` ends the
+   * wait.
+   */
   allowTransfers(): void {
     if (this.state === 'ready' && this.replaceCause === undefined) this.#stopTimes.allowTransfers()
   }
@@ -290,8 +314,8 @@ export class Service implements ManagedService {
   }
 
   /**
-   * Waits until the pool has enough servers without this instance. The instance keeps getting traffic
-   * meanwhile. Never rejects.
+   * Waits until the pool has enough servers without this instance. The instance keeps receiving traffic
+   * in the meantime. Never rejects.
    */
   async waitForBudget(drainer: Drainer, limit?: AbortSignal): Promise<void> {
     this.#budgetWait?.abort()
@@ -309,14 +333,19 @@ export class Service implements ManagedService {
     this.#apply(this.#core.start())
   }
 
-  /** Sets `holdsData`. In doubt, the instance has data. */
+  /**
+   * Checks whether the running instance holds data that `next` needs, and stores the result in
+   * `holdsData`. If the check fails, the instance is assumed to hold data.
+   */
   async lookForData(next: ServiceSpec): Promise<void> {
     this.holdsData =
       (await this.#runtime.mustStopFirst?.(next, hasNewConfigAfter(this, next)).catch(() => true)) ===
       true
   }
 
-  /** Reports once why a stopped service is not started yet. */
+  /**
+   * Reports why a stopped service hasn't been started yet, unless the same reason was already reported.
+   */
   reportWait(reason: ServiceReason): void {
     if (this.#core.reason?.code !== reason.code) this.#apply(this.#core.setWaitReason(reason))
   }
@@ -340,7 +369,7 @@ export class Service implements ManagedService {
     this.#apply(this.#core.stop(this.#nowMs(), options, cause && { code: 'being-replaced', cause }))
   }
 
-  /** Ends the supervision, but not the process. */
+  /** Stops supervising the service, but leaves its process running. */
   async release(options: ReleaseOptions): Promise<void> {
     this.#isReleasing = true
     this.#startAbort.abort()
@@ -387,9 +416,9 @@ export class Service implements ManagedService {
   }
 
   /**
-   * Updates the `EndFile`, which tells the next agent that the service has ended. With
-   * `restart.when: never`, the file is already written while the service runs, because the service may
-   * end while no agent runs.
+   * Updates the `EndFile`, which tells the next agent that the service has exited. With
+   * `restart.when: never`, the file is written while the service is still running, because the service
+   * may exit while no agent is running.
    */
   #noteEnd(): void {
     const { spec, state } = this
@@ -403,7 +432,7 @@ export class Service implements ManagedService {
 
   #apply(effects: readonly ServiceEffect[]): void {
     this.#queue.push(...effects)
-    // If `#perform` has called `#apply`, the running loop also performs the new effects.
+    // If this is a nested call from `#perform`, the outer loop performs the new effects.
     if (this.#isApplying || this.#isReleased) return
     this.#isApplying = true
     for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift())
@@ -446,12 +475,12 @@ export class Service implements ManagedService {
       this.#instance = await this.#runtime.start(this.spec, this.#startAbort.signal)
       this.#apply(this.#core.spawned(this.#nowMs()))
     } catch (failure) {
-      if (this.#isReleasing && this.state !== 'stopping') return // the next agent starts it
+      if (this.#isReleasing && this.state !== 'stopping') return // The next agent will start the service.
       this.#apply(this.#core.spawnFailed(messageOf(failure), this.#nowMs(), this.#output.lines))
     }
   }
 
-  /** Takes the instance out of traffic. */
+  /** Takes the instance out of rotation as soon as it is known to be exiting. */
   #onEnding(): void {
     this.#instance = undefined
     this.#probeAbort.abort()
@@ -470,7 +499,8 @@ export class Service implements ManagedService {
     this.#probeAbort.abort()
     this.#probeAbort = new AbortController()
     this.#drainAbort.abort()
-    // An outdated service must not be restarted. After `stop`, `exited` does not restart it.
+    // An outdated service must not be restarted. Calling `stop` first keeps `exited` from restarting
+    // it.
     if (this.#difference !== undefined) this.#apply(this.#core.stop(this.#nowMs()))
     this.#apply(this.#core.exited(reason, this.#nowMs(), this.#linesBeforeSignal ?? this.#output.lines))
     this.#finishing = this.#finish(reason)
@@ -502,7 +532,10 @@ export class Service implements ManagedService {
     this.#apply(this.#core.probed(found, this.#nowMs(), advice))
   }
 
-  /** Checks that a passed probe says something about this instance. */
+  /**
+   * Verifies that it was this instance that passed the probe, and not another process on its port.
+   * Returns the problem, if there is one.
+   */
   #problemAfterProbe(hasAnswered: boolean): string | undefined {
     return this.needsPort ? this.#portProblem(listeningSockets('/proc/net'), hasAnswered) : undefined
   }

@@ -38,8 +38,8 @@ import {
   startSupervisor,
 } from '../index.ts'
 
-// Real processes on real files. Every service here ends by itself within a minute, should the
-// test be killed.
+// These tests use real processes and real files. Every service exits by itself within a minute, in case
+// the test run is killed.
 
 let directory: string
 let supervisors: Supervisor[]
@@ -65,7 +65,7 @@ const config = () => ({
   dockerSocket: join(directory, 'docker'),
 })
 
-/** Log entries of the supervisors here: level, sentence and fields. */
+/** The log entries of all supervisors that the current test started. */
 let logged: { level: string; sentence: string; fields: LogFields }[]
 
 function logOf(more: LogFields): Log {
@@ -98,7 +98,7 @@ async function superviseAlone(...services: ServiceSpec[]): Promise<Supervisor> {
 
 const printed = new WeakMap<Supervisor, string[]>()
 
-/** Resolves with the first status, present or coming, that fits. */
+/** Resolves with the first current or future service status for which `fits` returns true. */
 function reached(
   supervisor: Supervisor,
   fits: (status: ServiceStatus) => boolean,
@@ -117,8 +117,8 @@ function reached(
 }
 
 /**
- * Resolves with everything that the services of a supervisor have printed, once `last` is among
- * it.
+ * Waits until the supervisor's services have printed the line `last`, and resolves with all lines
+ * printed so far.
  */
 async function linesUntil(supervisor: Supervisor, last: string): Promise<readonly string[]> {
   const lines = printed.get(supervisor) ?? []
@@ -130,7 +130,7 @@ async function gone(pid: number): Promise<void> {
   while (identify(pid) !== undefined) await new Promise(resolve => setImmediate(resolve))
 }
 
-/** An agent in a process of its own that supervises `services` and says when they run. */
+/** Starts an agent in a separate process, and resolves once the agent is supervising `services`. */
 async function startAgent(
   services: ServiceSpec[],
 ): Promise<{ process: ChildProcess; output: () => string }> {
@@ -158,7 +158,7 @@ async function startAgent(
 }
 
 async function killed(agent: ChildProcess): Promise<void> {
-  const closed = once(agent, 'close') // 'exit' and everything it printed
+  const closed = once(agent, 'close') // unlike 'exit', 'close' also waits for all output
   agent.kill('SIGKILL')
   await closed
 }
@@ -174,7 +174,7 @@ const stops = (timeout: number, signal: 'SIGTERM' | 'SIGUSR1' = 'SIGTERM') => {
   return { timeout, signal, drain: 30_000, silent: 'proceed' as const }
 }
 const sleeper = makeServiceSpec('web', ['sleep', '60'], { restart: restarts(10) })
-/** Serves a port of this machine, and is ready when that is open. */
+/** Returns a service that listens on a local port, and is ready once that port is open. */
 const listener = (name: string, port: number): ServiceSpec => ({
   ...sleeper,
   name,
@@ -188,7 +188,10 @@ const listener = (name: string, port: number): ServiceSpec => ({
 })
 const COUNT = 'i=0; while [ $i -lt 2000 ]; do i=$((i+1)); echo line $i; sleep 0.005; done'
 
-/** Drains services with `drain`. The disruption budget lets each one stop at once. */
+/**
+ * Returns a drainer that calls `drain`, and whose disruption budget lets every service stop
+ * immediately.
+ */
 const drainerFrom = (drain: Drainer['drain']): Drainer => ({
   waitForBudget: async () => undefined,
   drain,
@@ -206,7 +209,7 @@ test('a service is ready when its port answers, and a killed service is restarte
   expect(second.restarts).toBe(1)
 })
 
-/** Starts a process that is no part of a service, and resolves when it listens. */
+/** Starts a process that doesn't belong to any service, and resolves once it is listening. */
 async function foreignListener(options: object): Promise<ChildProcess> {
   const code = `net.createServer().listen(${JSON.stringify(options)}, console.log); setTimeout(process.exit, 60_000)`
   const child = spawn(process.execPath, ['-e', code])
@@ -275,7 +278,8 @@ test('each failure is logged with its reason and the time of the restart, and th
     ['warn', 'web', { code: 'exited', status: 3 }, 2],
     ['error', 'web', { code: 'exited', status: 3 }, 3],
   ])
-  expect([0, 1]).toContain(lines[0]?.fields['againInMs']) // 1 ms, less the time until it is logged
+  // The 1 ms backoff, minus the time that passed before logging.
+  expect([0, 1]).toContain(lines[0]?.fields['againInMs'])
 })
 
 test('the log says that a service is ready again after a failure, and that a service was killed because it did not stop', async () => {
@@ -327,7 +331,7 @@ test('a service whose program is missing does not run, and its status has the re
   })
 })
 
-/** The names of all files that a log has. */
+/** Returns the names of all files that belong to a log. */
 const logFiles = (name: string) => ['', '.times'].map(end => `${name}.log${end}`)
 
 test('a command that goes into the background is ended, and the reason says so', async () => {
@@ -367,7 +371,10 @@ test('an application behind a shell gets the stop signal, and time to end', asyn
   expect(readFileSync(ended, 'utf8')).toBe('1\n')
 })
 
-/** A master with a worker. It writes who has got which signal, and needs a moment to end. */
+/**
+ * A master process with one worker. It records which process received which signal, and takes a moment
+ * to exit.
+ */
 const MASTER = `const note = who => signal => fs.appendFileSync(process.argv[1], who + ' ' + signal + '\\n')
   const isWorker = process.argv[2] !== undefined
   for (const signal of ['SIGINT', 'SIGQUIT', 'SIGTERM']) process.on(signal, note(isWorker ? 'worker' : 'master'))
@@ -513,7 +520,9 @@ test('a job is restarted until it succeeds, and then by no agent, but by an oper
   expect(readdirSync(stateDir()).filter(name => name.endsWith('.ended'))).toEqual([])
 })
 
-/** A job that ends with the status in the file `status`, as soon as that exists. */
+/**
+ * Returns a job that waits for the file `status`, and then exits with the status written in that file.
+ */
 const waitingJob = (): ServiceSpec => ({
   ...sleeper,
   command: 'echo ran >>notes; until test -s status; do sleep 0.02; done; exit $(cat status)',
@@ -862,7 +871,10 @@ test('a child that has left the process group, as php-fpm does, ends with its se
   ).toBeUndefined()
 })
 
-/** Starts a daemon that has left its session and its parent, and has dropped its variables and files. It prints its pid. */
+/**
+ * Starts a daemon that detaches from its session and parent, clears its environment variables and
+ * closes its inherited files. The daemon prints its pid.
+ */
 const DAEMON = `setsid -f env -i /bin/sh -c 'echo $$; exec sleep 60 3>&- 4>&-'; exec sleep 60`
 
 test('a daemon of a crashed service is killed before the restart, and that of another service runs on', async () => {
@@ -1096,7 +1108,8 @@ test('with port: auto, a new instance is ready on another port before the old on
   const changed = [{ ...web, env: { A: '1' } }, makeServiceSpec('broken', ['false'], { port: 9 })]
   await successor.setServices('configuration', changed)
   await successor.waitUntil(() => successor.blockedChange() !== undefined)
-  expect(successor.blockedChange()?.outdated).toEqual(['web']) // its file names begin with web.b
+  // The file names of the running instance begin with `web.b`.
+  expect(successor.blockedChange()?.outdated).toEqual(['web'])
 })
 
 const readyInstance = async (supervisor: Supervisor, name: string, other?: string) =>
@@ -1116,7 +1129,7 @@ test.each(['auto', 'fixed'])(
     const web = makeServiceSpec('web', ['node', '-e', script], { ...place, stop: stops(100) })
     const supervisor = await supervise(web)
     const old = await readyInstance(supervisor, 'web')
-    // This change never ends, so it would hold up a restart.
+    // This change never completes, so it would block an ordinary restart.
     await supervisor.setServices('configuration', [web, makeServiceSpec('bad', ['false'], { port: 9 })])
     let atDrain: readonly ServiceStatus[] = []
     supervisor.setDrainer({
@@ -1132,7 +1145,7 @@ test.each(['auto', 'fixed'])(
       ...(port === 'auto' ? [{ state: 'ready' }] : []),
     ])
     expect(supervisor.replicasOf('web')).toMatchObject([{ replaced: cause, failure: undefined }])
-    expect(supervisor.replace(next, cause)).toBe(false) // the backoff
+    expect(supervisor.replace(next, cause)).toBe(false) // refused because of the backoff
   },
 )
 
@@ -1202,7 +1215,7 @@ test('an instance that a killed agent has left is removed, also a container with
   engine.close()
 })
 
-/** Gets a free port, and has a limit of 100 bytes. */
+/** Returns a service with an automatic port and a memory limit of 100 bytes. */
 const limited = (more: Partial<ServiceSpec> = {}) => {
   const script =
     'net.createServer().listen(process.env.PORT, "127.0.0.1"); setTimeout(process.exit, 60000)'
@@ -1239,7 +1252,10 @@ test('a service says that it is too large when a second replacement for memory f
   expect(supervisor.services()[0]?.tooLarge).toBeUndefined()
 })
 
-/** Its drains end only when they have no grace period. */
+/**
+ * A drainer whose drains last until the grace period is aborted, or finish immediately if there is no
+ * grace period.
+ */
 const gracefulDrainer = drainerFrom(async ({ gracePeriod }) => {
   if (gracePeriod?.aborted === false) await once(gracePeriod, 'abort')
 })

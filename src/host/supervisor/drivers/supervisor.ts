@@ -50,12 +50,12 @@ import { Service, type ServiceDeps } from './service.ts'
 type SupervisorDeps = Deps & Pick<RuntimeDeps, 'keptLines'> & Pick<ServiceDeps, 'beforeStart'>
 
 const CLEANUP_MS = 3_600_000
-/** The pause between two looks at the listening sockets. One look serves all services. */
+/** The interval between two scans of the listening sockets. One scan is shared by all services. */
 const PORT_CHECK_MS = 2_000
 const PULL_RETRY_MS = 5_000
 const NO_IMAGE =
   'the image for the new instance is not available, so the old instance keeps running; trying again'
-/** Maximum wait for the containers that an earlier agent has started. */
+/** How long to wait for Docker while adopting the containers that the previous agent started. */
 const ENGINE_MS_MAX = 5_000
 /**
  * The longest time that an instance near its `mem_limit` waits for its pool's disruption budget before
@@ -63,15 +63,19 @@ const ENGINE_MS_MAX = 5_000
  */
 const LEAK_BUDGET_WAIT_MS = 60_000
 /**
- * The timeout of `answersReadyProbe`. A process that does not answer within this time is considered
+ * The timeout of `answersReadyProbe`. A process that doesn't respond within this time is considered
  * hung.
  */
 const RESPONSE_MS = 3_000
-/** Maximum wait for the previous agent, which may still be stopping. */
+/**
+ * How long to wait for the supervisor's lock, which the previous agent may still hold while it shuts
+ * down.
+ */
 const LOCK_WAIT_MS = 2000
 
 /**
- * Creates the supervisor. The first call of `setServices` adopts and starts services.
+ * Creates the supervisor and locks its state directory. Services are only adopted and started by the
+ * first call to `setServices`.
  * @throws StateDirError, AlreadySupervisedError
  */
 export async function startSupervisor(
@@ -81,7 +85,8 @@ export async function startSupervisor(
 ): Promise<Supervisor> {
   const { stateDir } = config
   makeDirectories(config)
-  const lockPath = join(stateDir, '.supervisor.lock') // no service name starts with a dot
+  // This can't collide, because no service name starts with a dot.
+  const lockPath = join(stateDir, '.supervisor.lock')
   const lock = await waitForLock(lockPath, LOCK_WAIT_MS, deps.clock, signal)
   if (lock !== undefined) return new Supervisor(config, deps, lock)
   const message = `another agent is using ${stateDir}; no service was started. Stop that agent first`
@@ -89,24 +94,32 @@ export async function startSupervisor(
 }
 
 interface StopOptions {
-  /** The owner whose services stop. Default: all owners. */
+  /** Stops only this owner's services. By default, the services of all owners are stopped. */
   readonly owner?: Owner
-  /** Time from the stop signal to SIGKILL, instead of `stop.timeout`. 0 kills at once. */
+  /**
+   * The time from the stop signal to SIGKILL, overriding `stop.timeout`. With 0, services are killed
+   * immediately.
+   */
   readonly timeoutMs?: number
-  /** Drains each service before it stops. Default: no drain. */
+  /** If set, each service is drained before it stops. */
   readonly drainer?: Drainer | undefined
-  /** Maximum time that services in traffic wait for their pool's disruption budget. Default 0. */
+  /**
+   * How long services that are in rotation may wait for their pool's disruption budget. Defaults to 0.
+   */
   readonly budgetWaitMs?: number
-  /** Keeps the services running that an earlier agent started. */
+  /** If true, the services that were adopted from a previous agent keep running. */
   readonly keepAdopted?: boolean
-  /** Keeps the services running that have data but no pool, because the others may still need them. */
+  /**
+   * If true, services that have data but no pool keep running, because other services may still need
+   * them.
+   */
   readonly keepDatabases?: boolean
 }
 
 /**
- * Runs the services of this host. After every change, compares the running services with the
- * wanted ones, and takes the next steps. `stop` ends the supervisor and the services. `detach`
- * ends only the supervisor.
+ * Runs this host's services. After every change, it compares the running services with the wanted ones,
+ * and takes the next steps. `stop` shuts down both the supervisor and the services, while `detach`
+ * leaves the services running.
  */
 export class Supervisor implements AsyncDisposable {
   readonly #config: SupervisorConfig
@@ -118,9 +131,12 @@ export class Supervisor implements AsyncDisposable {
   readonly #stoppedOwners = new Set<Owner>()
   /** The instances, by `Service.key`. */
   readonly #services = new Map<string, Service>()
-  /** The commands that run once, by their keys, such as `web.predeploy`. */
+  /** The one-off commands that are running, by key, such as `web.predeploy`. */
   readonly #commands = new Map<string, CommandRun>()
-  /** The runs of scheduled services that an earlier agent has started, by service. They may have ended. */
+  /**
+   * The runs of scheduled services that the previous agent started, by service name. They may have
+   * finished already.
+   */
   readonly adoptedRuns = new Map<string, CommandRun>()
   readonly #changes: Listeners<ServiceStatus>
   readonly #output: Listeners<{
@@ -132,25 +148,28 @@ export class Supervisor implements AsyncDisposable {
   readonly #waiters = new Set<() => void>()
   #drainer: Drainer | undefined
   #isScheduled = false
-  /** True if new services have failed, so that the outdated ones keep running. */
+  /** True if new services have failed to start, so the outdated services are being kept running. */
   #isChangeBlocked = false
   #closing: Promise<void> | undefined
   #isClosed = false
-  /** The services at the time of `detach`. */
+  /** The status of the services at the moment when `detach` was called. */
   #leftRunning: ServiceStatus[] | undefined
   #cleanup: Timer | undefined
   #portCheck: Timer | undefined
-  /** Outdated services whose next instance has no image. The next try follows soon. */
+  /**
+   * Outdated services that can't be replaced yet, because the image for the new instance isn't
+   * available. The pull is retried shortly.
+   */
   readonly #withoutImage = new Set<Service>()
   readonly #replaceBackoff = new ReplaceBackoff()
-  /** Aborted when this supervisor ends. */
+  /** Aborted when this supervisor shuts down. */
   readonly #ended = new AbortController()
 
   constructor(config: SupervisorConfig, deps: SupervisorDeps, lock: FileLock) {
     this.#config = config
     this.#deps = deps
     this.#lock = lock
-    setMaxListeners(0, this.#ended.signal) // each pull of an image listens to it
+    setMaxListeners(0, this.#ended.signal) // Every image pull adds a listener.
     this.#runtimes = new Runtimes(config)
     this.#changes = new Listeners('services', deps.log)
     this.#configurations = new Listeners('configurations', deps.log)
@@ -175,22 +194,34 @@ export class Supervisor implements AsyncDisposable {
     return this.#wanted.configured(owner)
   }
 
-  /** @returns a function that removes the listener */
+  /**
+   * Calls the listener whenever a service's status changes. Returns a function that removes the
+   * listener.
+   */
   onChange(listener: (status: ServiceStatus) => void): () => void {
     return this.#changes.add(listener)
   }
 
-  /** Calls the listener after `setServices`, also if no instance changes. @returns a function that removes the listener */
+  /**
+   * Calls the listener on every call to `setServices`, even if no instance changes. Returns a function
+   * that removes the listener.
+   */
   onConfigured(listener: () => void): () => void {
     return this.#configurations.add(listener)
   }
 
-  /** Returns the specification of each of `services`. It is much cheaper than their status. */
+  /**
+   * Returns the spec of every service. This is much cheaper than `services`, which builds each
+   * service's full status.
+   */
   specs(): ServiceSpec[] {
     return (this.#leftRunning ?? [...this.#services.values()]).map(({ spec }) => spec)
   }
 
-  /** @returns a function that removes the listener */
+  /**
+   * Calls the listener for each line of output from the owner's services. Returns a function that
+   * removes the listener.
+   */
   onOutput(
     owner: Owner,
     listener: (line: string, service: string, application?: string) => void,
@@ -200,7 +231,9 @@ export class Supervisor implements AsyncDisposable {
     })
   }
 
-  /** Reads what services have written, also earlier instances and services that are gone. */
+  /**
+   * Reads a page of the services' output, including that of earlier instances and of removed services.
+   */
   readLogs(query: LogQuery): ServiceLogPage {
     return readLogs(this.#config.stateDir, query)
   }
@@ -211,10 +244,10 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Replaces the list of an owner's services. Adopts services that an earlier agent left
-   * running. Resolves when all new services have started or failed to start, but does not wait
-   * until they are ready. Output listeners that are added later can miss lines.
-   * @throws StateDirError. Then nothing has changed
+   * Replaces the list of an owner's services, and adopts any that the previous agent left running.
+   * Resolves once all new services have started or failed to start, without waiting for them to be
+   * ready. Output listeners that are added after this call can miss lines.
+   * @throws StateDirError, in which case nothing has changed
    */
   async setServices(owner: Owner, configured: readonly ServiceSpec[]): Promise<void> {
     this.assertPathsValid(configured)
@@ -242,7 +275,10 @@ export class Supervisor implements AsyncDisposable {
     await this.#add(missing, owner, !isFirstCall)
   }
 
-  /** Returns the instances of a configured service: `web`, `web.2` … A replica has two while it is replaced. */
+  /**
+   * Returns the instances of a configured service's replicas, such as `web` and `web.2`. A replica has
+   * two instances while it is being replaced.
+   */
   replicasOf(service: string): ServiceStatus[] {
     return this.#ownedBy('configuration')
       .filter(({ spec }) => replicaNumber(service, spec.name) !== undefined)
@@ -250,8 +286,10 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Starts one more replica of a service with `scale`. It needs no registry if the engine has the image.
-   * @returns its name. Undefined if there is no such service, or the services have been stopped
+   * Starts one more replica of a service with `scale`. The registry isn't contacted if Docker already
+   * has the image.
+   * @returns the replica's name, or undefined if there is no such service or the services have been
+   *   stopped
    */
   addReplica(service: string): string | undefined {
     if (this.#isEnding('configuration')) return undefined
@@ -264,22 +302,25 @@ export class Supervisor implements AsyncDisposable {
     return name
   }
 
-  /** Drains and stops a replica, without a wait for other services of this host. */
+  /** Drains and stops a replica, without waiting for other services on this host. */
   removeReplica(name: string, urgency: Urgency = 'urgent'): void {
     this.#wanted.removeReplica(name)
     for (const service of this.#named(name)) service.markSurplus(urgency)
     this.#schedule()
   }
 
-  /** Ends the grace periods of a service: limits its stops to `stop.drain` and `stop.timeout`. */
+  /**
+   * Cuts short the grace periods of a service's replicas, so that their stops are limited to
+   * `stop.drain` and `stop.timeout`.
+   */
   hurry(service: string): void {
     for (const replica of this.#services.values())
       if (replicaNumber(service, replica.spec.name) !== undefined) replica.hurry()
   }
 
   /**
-   * Limits a service to `max` replicas, counting the wanted ones and the surplus ones in a grace period.
-   * If there are more, it ends grace periods, the oldest first.
+   * Limits a service to `max` replicas, counting both the wanted replicas and the surplus ones that are
+   * in a grace period. If there are more, their grace periods are cut short, oldest first.
    */
   hurryAbove(service: string, max: number): void {
     const isOwn = (name: string) => replicaNumber(service, name) !== undefined
@@ -294,9 +335,9 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Lets the supervisor stop the services that were removed from the configuration. They wait for this
-   * call only if the configuration has gained or lost a service with `scale`. Their successors may then
-   * start on other hosts, where the supervisor cannot see them.
+   * Allows the supervisor to stop the services that were removed from the configuration. They only wait
+   * for this call if a service with `scale` was added or removed, because their replacements may then
+   * start on other hosts, where the supervisor can't see them.
    */
   allowRemoving(): void {
     if (this.#wanted.keepsRemoved) this.#schedule()
@@ -304,7 +345,7 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Pulls a service's image if the engine lacks it, or if `isAlwaysPulled` is true.
+   * Pulls a service's image if Docker doesn't have it, or if `isAlwaysPulled` is true.
    * @throws EngineError, EngineUnreachableError
    */
   async pullImageOf({ image }: ServiceSpec, isAlwaysPulled = false): Promise<void> {
@@ -312,7 +353,10 @@ export class Supervisor implements AsyncDisposable {
       await pullImage(this.#runtimes.engine, image, isAlwaysPulled, this.#ended.signal)
   }
 
-  /** @throws StateDirError if the name of a service makes a path too long */
+  /**
+   * Checks that the paths of every service's files are short enough.
+   * @throws StateDirError if a service's name makes a path too long
+   */
   assertPathsValid(services: readonly ServiceSpec[]): void {
     this.#runtimes.assertPathsValid(services)
   }
@@ -323,8 +367,8 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Sets how to drain services. Until then, outdated services that get traffic are not
-   * stopped.
+   * Sets the drainer that is used before services are stopped. Until it is set, outdated services that
+   * receive traffic aren't stopped.
    */
   setDrainer(drainer: Drainer): void {
     this.#drainer = drainer
@@ -332,18 +376,18 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Replaces the running instance of a service, as after a change of its configuration. If it
-   * already waits for the disruption budget, it no longer waits.
+   * Replaces the running instance of a service, as if its configuration had changed. If the instance is
+   * already waiting for the disruption budget, this ends the wait.
    */
   restart(name: string): void {
     for (const service of this.#named(name)) service.restart()
   }
 
   /**
-   * Replaces a ready instance that is unhealthy, in the same steps as `restart`. It pulls no newer
-   * image, just as a restart after a crash does not. `mayReplace` decides whether the replacement
-   * happens now.
-   * @returns false if nothing is done now. The caller may ask again
+   * Replaces a ready instance that is unhealthy, using the same steps as `restart`. Like a restart
+   * after a crash, it doesn't pull a newer image. `mayReplace` decides whether the replacement can
+   * happen now.
+   * @returns false if the instance isn't being replaced now. The caller may try again later
    */
   replace(instanceId: string, cause: ReplaceCause): boolean {
     const service = this.#withInstance(instanceId)
@@ -358,8 +402,8 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * True if the instance answers an HTTP request for `ready.http` (default `/`) now, with any status. An
-   * open port alone is not enough.
+   * Returns true if the instance responds to an HTTP request for `ready.http` (default `/`) with any
+   * status. An open port alone isn't enough.
    */
   async answersReadyProbe(instanceId: string): Promise<boolean> {
     const target = this.#withInstance(instanceId)?.readinessTarget
@@ -368,7 +412,10 @@ export class Supervisor implements AsyncDisposable {
     return (await probe({ path: '/', ...target, kind: 'http' }, options)).code !== undefined
   }
 
-  /** Takes a sample of an instance's memory, and replaces the instance if it is near its `mem_limit`. */
+  /**
+   * Records a measurement of an instance's memory, and replaces the instance if it is near its
+   * `mem_limit`.
+   */
   reportMemory(instanceId: string, bytes: number): void {
     const service = this.#withInstance(instanceId)
     const limitBytes = service?.spec.mem_limit
@@ -381,14 +428,18 @@ export class Supervisor implements AsyncDisposable {
       })
   }
 
-  /** Kills an instance of this size, because the host is nearly out of memory. It is restarted as after a crash. */
+  /**
+   * Kills an instance because the host is nearly out of memory. It is then restarted as if it had
+   * crashed.
+   * @param bytes the instance's memory usage, which is reported with the reason
+   */
   killForMemory(instanceId: string, bytes: number): void {
     this.#withInstance(instanceId)?.kill({ code: 'out-of-memory', bytes })
   }
 
   /**
-   * Starts the command `pre_deploy` of a service. Its output goes into the service's log.
-   * @returns undefined if that command still runs, or if the supervisor is ending
+   * Starts a service's `pre_deploy` command. Its output goes to the service's log.
+   * @returns undefined if the command is already running, or if the supervisor is shutting down
    * @throws StateDirError
    */
   runPreDeploy(spec: ServiceSpec): CommandRun | undefined {
@@ -400,7 +451,7 @@ export class Supervisor implements AsyncDisposable {
     return this.#startCommand(scheduledSpecOf(spec))
   }
 
-  /** Returns the services whose command `pre_deploy` runs, and the scheduled services that run. */
+  /** Returns the names of the services whose `pre_deploy` command or scheduled run is in progress. */
   runningCommands(): string[] {
     return [...this.#commands.keys()].map(serviceOf)
   }
@@ -424,9 +475,9 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Stops services, and resolves when they have ended. They start again after the next call of
-   * `setServices`. To cut a running drain short, call `stopServices` again without a `drainer`. That
-   * call can also shorten the timeout.
+   * Stops services, and resolves once they have exited. They start again after the next call to
+   * `setServices`. To cut a drain short, call `stopServices` again without a `drainer`. That call can
+   * also shorten the timeout.
    */
   async stopServices(options: StopOptions = {}): Promise<void> {
     const { owner, drainer, budgetWaitMs = 0, keepAdopted = false, keepDatabases, timeoutMs } = options
@@ -455,7 +506,7 @@ export class Supervisor implements AsyncDisposable {
     )
   }
 
-  /** Stops services like `stopServices`. Then deletes their files, and ends the supervisor. */
+  /** Stops services like `stopServices`, and then deletes their files and shuts down the supervisor. */
   stop(options: StopOptions = {}): Promise<void> {
     const stopped = this.stopServices(options)
     this.#closing ??= stopped.then(() => this.#close({ remove: true }))
@@ -463,8 +514,9 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Ends the supervisor. The services keep running for the next agent, so `services` still lists them.
-   * Other parts end later, and must not act as if the services had ended.
+   * Shuts down the supervisor, but leaves the services running for the next agent. `services` keeps
+   * listing them, because other components shut down later and must not act as if the services had
+   * exited.
    */
   detach(): Promise<void> {
     this.#leftRunning = this.services()
@@ -477,7 +529,8 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Resolves when `condition` is true, at the timeout, on abort, or when the supervisor ends.
+   * Resolves when `condition` becomes true, the timeout expires, `signal` aborts or the supervisor
+   * shuts down, whichever comes first.
    */
   waitUntil(condition: () => boolean, timeoutMs?: number, signal?: AbortSignal): Promise<void> {
     return new Promise(resolve => {
@@ -509,12 +562,17 @@ export class Supervisor implements AsyncDisposable {
     return [...this.#services.values()].filter(service => service.owner === owner)
   }
 
-  /** Returns the other instances with the same name: a predecessor, or a successor. */
+  /**
+   * Returns the other instances with the same name, which are the instance's predecessor or successor.
+   */
   #othersOf(service: Service): Service[] {
     return this.#named(service.spec.name).filter(other => other !== service)
   }
 
-  /** True if no service of this owner may start. */
+  /**
+   * Returns true if the owner's services are being stopped or the supervisor is shutting down, so that
+   * none of them may start.
+   */
   #isEnding(owner: Owner): boolean {
     return this.#closing !== undefined || this.#stoppedOwners.has(owner)
   }
@@ -541,21 +599,28 @@ export class Supervisor implements AsyncDisposable {
       this.#deps.log.error({ reason: messageOf(failure) }, 'cannot adopt containers'),
     )
     await this.#begin(added.filter(({ spec }) => spec.image === undefined))
-    // The pull of an image can take long, and so can steps.
+    // Don't wait for containers or services with `before` steps, because image pulls and steps can take
+    // a long time.
     const quick = [...this.#services.values()].filter(
       ({ spec }) => (spec.image ?? spec.before) === undefined,
     )
     await Promise.all(quick.map(({ spawning }) => spawning))
   }
 
-  /** Waits a limited time for the adoption of containers. An engine that hangs must not hold up the processes. */
+  /**
+   * Waits for adoption to finish, but only for a limited time, because a hung Docker daemon must not
+   * delay services that run as processes.
+   */
   async #waitForEngine(adopted: Promise<unknown>): Promise<void> {
     const isAdopted = new AbortController()
     const timeout = sleep(this.#deps.clock, ENGINE_MS_MAX, isAdopted.signal).catch(() => undefined)
     await Promise.race([adopted, timeout]).finally(() => isAdopted.abort())
   }
 
-  /** Lets the supervisor take steps for new services, when all of them are adopted. */
+  /**
+   * Waits until all the new services have been adopted, and then lets the supervisor start and stop
+   * them.
+   */
   async #begin(added: readonly Service[]): Promise<void> {
     await Promise.all(added.map(({ adopting }) => adopting))
     await this.#removeDuplicates(added)
@@ -568,8 +633,8 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Removes stopped instances that have the same name as another added instance. Such pairs exist if an
-   * earlier agent ended during a replacement, and had recorded both instances.
+   * Removes stopped instances that have the same name as another newly added instance. Such pairs occur
+   * if the previous agent exited during a replacement, when it had records for both instances.
    */
   async #removeDuplicates(added: readonly Service[]): Promise<void> {
     for (const service of added) {
@@ -645,7 +710,8 @@ export class Supervisor implements AsyncDisposable {
     const owned = this.#ownedBy(owner).filter(({ isBusy }) => !isBusy)
     const canStopSafely = owner !== 'configuration' || this.#drainer !== undefined
     const keepsRemoved = owner === 'configuration' && this.#wanted.keepsRemoved
-    // The services of one application wait for each other, but not for those of another one.
+    // Plan each application separately, so that its services wait for each other but not for the
+    // services of other applications.
     const wanted = this.#wanted.of(owner)
     const specs = new Map(wanted.map(spec => [spec.name, spec]))
     const groups = groupBy(owned, ({ spec }) => (specs.get(spec.name) ?? spec).application ?? '')
@@ -659,7 +725,8 @@ export class Supervisor implements AsyncDisposable {
   #perform(step: Step): void {
     const service = this.#services.get(step.key)
     if (service === undefined) return
-    // A name has two instances at most. So the older one must go if its successor is outdated, too.
+    // A name can have at most two instances. If the successor is outdated too, cut short the older
+    // instance's grace period to make room.
     if ((step.kind === 'start-beside' || step.kind === 'stop') && !service.isSurplus)
       for (const other of this.#othersOf(service)) other.hurry()
     if (step.kind === 'start') service.start()
@@ -686,7 +753,7 @@ export class Supervisor implements AsyncDisposable {
 
   async #stopWithinBudget(service: Service): Promise<void> {
     if (service.isWaitingForBudget || service.isBusy || this.#withoutImage.has(service)) return
-    service.isBusy = true // a second call would end the wait for the disruption budget
+    service.isBusy = true // Prevents a second call, which would end the wait for the disruption budget.
     const hasImage = await this.#hasImageForSuccessor(service)
     service.isBusy = false
     this.#schedule()
@@ -708,7 +775,10 @@ export class Supervisor implements AsyncDisposable {
     service.stop(drainer)
   }
 
-  /** Pulls the image of the next instance while the old one still runs. @returns false after an error */
+  /**
+   * Pulls the image for the next instance while the old instance is still running. Returns false if the
+   * pull failed.
+   */
   async #hasImageForSuccessor(service: Service): Promise<boolean> {
     const next = this.#wanted.find(service.owner, service.spec.name)
     if (next?.image === undefined || service.state !== 'ready' || !hasNewConfigAfter(service, next))
@@ -720,7 +790,7 @@ export class Supervisor implements AsyncDisposable {
     } catch (failure) {
       service.successorProblem = messageOf(failure)
       this.#deps.log.warn({ service: next.name, reason: messageOf(failure) }, NO_IMAGE)
-      this.#withoutImage.add(service) // meanwhile, other services can be replaced
+      this.#withoutImage.add(service) // Other services can be replaced until the pull is retried.
       this.#deps.clock.after(PULL_RETRY_MS, () => {
         this.#withoutImage.delete(service)
         this.#schedule()
@@ -741,7 +811,8 @@ export class Supervisor implements AsyncDisposable {
     this.#services.delete(service.key)
     if (this.#isEnding(service.owner)) return
     await this.#addWanted(service)
-    if (service.isSurplus) this.#changes.notify(service.status) // its name and its port are free now
+    // Tell listeners that its name and port are now free.
+    if (service.isSurplus) this.#changes.notify(service.status)
     this.#schedule()
   }
 
@@ -813,7 +884,7 @@ export class Supervisor implements AsyncDisposable {
     this.#services.clear()
     this.#isClosed = true
     this.#cleanup?.cancel()
-    for (const check of this.#waiters) check() // ends all calls of `waitUntil`
+    for (const check of this.#waiters) check() // Resolves all pending calls to `waitUntil`.
     this.#lock.release(options)
   }
 }

@@ -2,7 +2,10 @@ import { shortNameOf } from '../../../cluster/tags/tags.ts'
 import { Volumes, type VolumeUser } from '../../volumes/index.ts'
 import type { ServiceSpec } from '../spec.ts'
 
-/** Describes a service for `VolumeGuard`. */
+/**
+ * Returns the service's name, mounts and volumes in the form that `VolumeGuard` needs. `volumes` is
+ * undefined if the service doesn't belong to an application.
+ */
 export function volumeUserOf(spec: ServiceSpec, dockerSocket: string): VolumeUser {
   const { name, replicaOf = name, mounts = [], application, applicationFolder, user = '' } = spec
   if (application === undefined || applicationFolder === undefined)

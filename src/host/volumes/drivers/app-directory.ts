@@ -1,7 +1,8 @@
 /**
- * The only way to an application's files. An application can replace any path in its directories with a symlink at any
- * moment, so no check of a path is safe. Instead, a program works on those files where nothing else can be reached, and
- * root sees only its input and output (docs/decisions/0073).
+ * Provides the only way to access an application's files (docs/decisions/0073). An application can
+ * replace any path in its directories with a symlink at any moment, so checking a path before using it
+ * is never safe. Instead, the work is done by a confined program that can't reach any other files, and
+ * root only sees that program's input and output.
  */
 import { readFileSync, realpathSync } from 'node:fs'
 import {
@@ -14,36 +15,55 @@ import {
 
 const places = new WeakMap<AppDirectory, { path: string; inode: string }>()
 
-/** A directory whose contents an application controls. Code outside this module can't get at its path. */
+/**
+ * A directory whose contents an application controls. Code outside this module can't get at its path.
+ */
 export class AppDirectory {
-  /** Makes the type nominal, so that no string or plain object passes for it. */
+  /** Makes the type nominal, so that a string or a plain object can't be passed in its place. */
   declare private readonly brand: never
 
   /**
-   * @param path unless `inode` is given, only root may be able to change the directories above it
-   * @param inode `DEVICE:INODE`. If the path leads elsewhere by the time it is mounted, no program runs
+   * @param path the directory's path. Unless `inode` is given, its parent directories must be writable
+   *   only by root.
+   * @param inode the expected identity of the directory, as `DEVICE:INODE`. If `path` points to a
+   *   different directory by the time it is mounted, the confined program doesn't run.
    */
   constructor(path: string, inode = '') {
     places.set(this, { path, inode })
   }
 }
 
-/** Only this module may call it, and only for the directory itself, never for a path inside. */
+/**
+ * Returns the real path of an `AppDirectory`. Only this module may call this function, and it must use
+ * the result only to access the directory itself, never a path inside it.
+ */
 export function revealPath(directory: AppDirectory): string {
   return places.get(directory)?.path as string
 }
 
-/** The capabilities that `tar` needs to read and write files of any owner. `DAC_READ_SEARCH` is absent because it can open files by handle. */
+/**
+ * The capabilities that `tar` needs to read and write files of any owner. `DAC_READ_SEARCH` is absent
+ * because it can open files by handle.
+ */
 const FILE_CAPABILITIES = ['dac_override', 'chown', 'fowner', 'fsetid']
 
 export interface Confinement extends Omit<RunOptions, 'cwd' | 'killSignal'> {
-  /** Maps paths in the program's view, such as `/files`, to the directories that it can read. */
+  /**
+   * The directories that the program can read, keyed by the path at which it sees them, such as
+   * `/files`.
+   */
   readonly read?: Readonly<Record<string, AppDirectory>>
-  /** The same for the directories that it can also change. A parent must come before its children. */
+  /**
+   * Like `read`, but for the directories that the program can also modify. A parent must be listed
+   * before its children.
+   */
   readonly write?: Readonly<Record<string, AppDirectory>>
   /** Capabilities in addition to `FILE_CAPABILITIES`. */
   readonly capabilities?: readonly string[]
-  /** The program doesn't see disks that are mounted inside a directory. Unless this is true, such a disk is an error. */
+  /**
+   * If true, disks that are mounted inside the directories are ignored. By default they cause an error,
+   * because the program can't see their files.
+   */
   readonly ignoresMounts?: boolean
 }
 
@@ -51,11 +71,13 @@ const NAMESPACES = ['--mount', '--pid', '--net', '--ipc', '--fork', '--kill-chil
 const PATH = '/usr/bin:/usr/sbin:/bin:/sbin:/usr/local/bin'
 
 /**
- * Runs a program in a view that contains only some directories and `/usr`. It dies with this process. It doesn't run as
- * the application's user, because the application could then stop it with a signal, or make it dump its memory.
- * Needs root, and Linux 5.10 for `nosymfollow`.
- * @returns its standard output, as `run` does
- * @throws ProgramError, or the reason of the signal
+ * Runs a program in a sandbox that contains only the given directories and `/usr`. The program is
+ * killed if this process exits. Requires root, and Linux 5.10 for `nosymfollow`.
+ *
+ * The program doesn't run as the application's user, because the application could then stop it with a
+ * signal or make it dump its memory.
+ * @returns the program's standard output, as `run` does
+ * @throws ProgramError, or the abort reason of `options.signal`
  */
 export async function runConfined(command: readonly string[], options: Confinement): Promise<string> {
   const { read = {}, write = {}, capabilities = [], ignoresMounts = false, ...others } = options
@@ -76,7 +98,8 @@ export async function runConfined(command: readonly string[], options: Confineme
     '--',
     ...command,
   )
-  // An application decides how much memory the program needs, so it must not inherit the agent's protection.
+  // The application's files determine how much memory the program needs, so the program must not
+  // inherit the agent's protection from the OOM killer.
   const prefix = [...withOomScore(OOM_SCORES.build), 'setpriv', '--pdeathsig', 'KILL']
   return await run([...prefix, 'unshare', ...NAMESPACES, ...script], {
     failure: 'a file operation failed:',

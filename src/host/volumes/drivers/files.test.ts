@@ -1,5 +1,5 @@
 /**
- * An application, or whoever made an archive, tries to reach files outside its directory.
+ * In these tests, an application or a crafted archive tries to reach files outside its directory.
  * @module-tag root
  */
 import { spawn, spawnSync } from 'node:child_process'
@@ -32,7 +32,10 @@ import { fromArchive, fromWrittenFiles } from './sources.ts'
 const { signal } = new AbortController()
 const SECRET = 'SQLite format 3\0top secret'.padEnd(512)
 
-/** The neighbour has the same user, so only the confinement protects its files. */
+/**
+ * Creates a host with an application and a neighboring application. Both run as the same user, so only
+ * the confinement protects the neighbor's files.
+ */
 function makeHost() {
   const root = folderWith({ 'outside/root-only/secret': SECRET })
   const sh = shellIn(root)
@@ -63,7 +66,7 @@ async function leakedBy(chunks: AsyncIterable<Buffer>): Promise<string> {
   try {
     for await (const chunk of chunks) text += chunk.toString('latin1')
   } catch {
-    // A refusal is as good as a harmless result.
+    // A refusal is just as safe as a result that leaks nothing.
   }
   return text
 }
@@ -107,7 +110,7 @@ describe("an application's files", () => {
   test('a directory that is swapped for a symlink during a copy leaks nothing (S53)', async () => {
     const { root, sh, data, expectOutsideUntouched } = makeHost()
     sh(`mkdir data/d; head -c 8M /dev/urandom >data/d/large; echo own >data/d/secret`)
-    // The large file fills the pipe, so `tar` waits there with the next path already listed.
+    // The large file fills the pipe, so `tar` blocks there after it has already listed the next path.
     const chunks = packFiles(data, { paths: ['d/large', 'd/secret'] })
     await chunks.next()
     sh(`mv data/d data/moved; ln -s ${root}/outside/neighbour data/d`)

@@ -1,39 +1,55 @@
-/** Searches, measures, reads and writes an application's files. Each function runs a confined program. */
+/**
+ * Searches, measures, reads and writes an application's files. Each function runs a confined program.
+ */
 import { existsSync, statfsSync } from 'node:fs'
 import { BASH, printable, ProgramError, streamInput, streamOutput } from '../../../base/tools/index.ts'
 import { type AppDirectory, revealPath, runConfined } from './app-directory.ts'
 
 export interface FileEntry {
-  /** The key of its directory. */
+  /** The prefix under which the entry's directory was passed to `listFiles`. */
   readonly prefix: string
-  /** The prefix, followed by its path in that directory. Bytes that are not UTF-8 become U+FFFD. */
+  /**
+   * `prefix` followed by the entry's path relative to its directory. Bytes that aren't valid UTF-8
+   * become U+FFFD.
+   */
   readonly path: string
-  /** The path in its directory, byte for byte, as Latin-1. */
+  /** The entry's path relative to its directory, decoded as Latin-1 so that every byte is preserved. */
   readonly rawPath: string
-  /** A letter of `find -type`, such as `f` for a regular file. */
+  /** The file type, as a letter used by `find -type`, such as `f` for a regular file. */
   readonly type: string
   readonly bytes: number
   readonly allocatedBytes: number
   readonly modifiedMs: number
-  /** The time at which its contents or its inode last changed. */
+  /** When the file's contents or inode last changed (its ctime). */
   readonly changedMs: number
 }
 
 const SURVEY = { ignoresMounts: true }
-/** The kernel takes paths of up to 4,095 bytes, so neither `tar` nor restic could read a file with a much longer one. */
+/**
+ * The longest path that `listFiles` accepts. The kernel limits paths to 4,095 bytes, so neither `tar`
+ * nor restic could read a file with a much longer path.
+ */
 const PATH_BYTES_MAX = 4_000
 const SURVEY_MS_MAX = 60_000
-/** A copy leaves at least this much of its disk free, or its own size if that is less. */
+/**
+ * How much disk space must remain free after a copy. A copy that is smaller than this only has to leave
+ * its own size free.
+ */
 const RESERVE_BYTES = 256 * 2 ** 20
 const TAR = 'tar --numeric-owner --xattrs'
 
-/** The shell command that packs the NUL-separated paths in the file after `-T`, and nothing below them. */
+/**
+ * A `tar` command that archives the paths listed in a file, without descending into directories. Append
+ * `-T FILE`, where the file contains NUL-separated paths.
+ */
 export const PACK = `${TAR} --create --sparse --format=posix --null --no-recursion`
 
 /**
- * Lists everything in some directories. Missing directories, and files that vanish in the meantime, are skipped.
- * @param directories maps a prefix for the paths, such as `~/`, to each directory
- * @throws if a path is too long, ProgramError, or the reason of `signal`
+ * Recursively lists the contents of the given directories. Missing directories, and files that are
+ * deleted during the search, are skipped.
+ * @param directories the directories to list, keyed by the prefix to put before their paths, such as
+ *   `~/`
+ * @throws Error if a path is too long, ProgramError, or the abort reason of `signal`
  */
 export async function* listFiles(
   directories: Readonly<Record<string, AppDirectory>>,
@@ -53,7 +69,8 @@ export async function* listFiles(
     '-printf',
     format,
   ]
-  // The status is 1 if a directory vanishes during the search. A failure to confine the program must not pass for that.
+  // `find` exits with status 1 if a directory is deleted during the search. That status is ignored
+  // inside the sandbox, so that a failure to set up the sandbox is still reported.
   const command = ['nice', 'sh', '-c', '"$@" 2>/dev/null || [ $? = 1 ]', 'find', ...find]
   let rest = ''
   for await (const chunk of streamOutput(
@@ -73,7 +90,10 @@ export async function* listFiles(
   }
 }
 
-/** True if a directory contains anything but empty directories. Also true if that can't be determined. */
+/**
+ * Returns true if a directory contains anything other than empty directories, or if that can't be
+ * determined.
+ */
 export async function hasFiles(directory: AppDirectory): Promise<boolean> {
   if (!existsSync(revealPath(directory))) return false
   const find = ['find', '/files', '!', '-type', 'd', '-printf', 'x', '-quit']
@@ -82,14 +102,17 @@ export async function hasFiles(directory: AppDirectory): Promise<boolean> {
   return (await runConfined(find, options).catch(() => 'x')) !== ''
 }
 
-/** Returns the disk usage of a directory: 0 if it is missing, and Infinity if it can't be counted in time. */
+/**
+ * Returns the disk usage of a directory: 0 if it is missing, and Infinity if it can't be counted in
+ * time.
+ */
 export async function measure(
   directory: AppDirectory,
   unit: 'bytes' | 'inodes' = 'bytes',
   signal?: AbortSignal,
 ): Promise<number> {
   if (!existsSync(revealPath(directory))) return 0
-  // `du` prints a sum even if files vanish while it counts.
+  // Ignore errors from `du`, because it still prints a total if files are deleted while it counts.
   const du = `du -s ${unit === 'bytes' ? '--block-size=1' : '--inodes'} /files 2>/dev/null || :`
   const output = await runConfined(['nice', 'sh', '-c', du], {
     ...SURVEY,
@@ -99,7 +122,10 @@ export async function measure(
   return output === '' ? Infinity : Number.parseInt(output, 10)
 }
 
-/** Returns how many bytes the disk at `path` lacks for a copy of `directory`. 0 if the copy fits, or if nobody can tell. */
+/**
+ * Returns how many more bytes must be free on the disk at `path` to hold a copy of `directory`. Returns
+ * 0 if the copy fits, or if the directory's size can't be measured.
+ */
 export async function measureMissingRoom(directory: AppDirectory, path: string): Promise<number> {
   const bytes = await measure(directory)
   const { bavail, bsize } = statfsSync(path)
@@ -107,7 +133,10 @@ export async function measureMissingRoom(directory: AppDirectory, path: string):
   return Math.max(0, bytes + Math.min(bytes, RESERVE_BYTES) - bavail * bsize)
 }
 
-/** Returns those of some regular files that begin with SQLite's header. @param paths relative to `directory` */
+/**
+ * Returns the paths in `paths` that are regular files and begin with the SQLite header.
+ * @param paths relative to `directory`
+ */
 export async function findSqliteFiles(
   directory: AppDirectory,
   paths: readonly string[],
@@ -127,7 +156,10 @@ export async function findSqliteFiles(
   return output.split('\0').slice(0, -1)
 }
 
-/** Returns the major version of the PostgreSQL files in a directory. Undefined unless it has exactly one server's files. */
+/**
+ * Returns the major version of the PostgreSQL data in a directory, or undefined unless the directory
+ * contains the data of exactly one server.
+ */
 export async function readPostgresMajor(directory: AppDirectory): Promise<number | undefined> {
   const script =
     'find /files -maxdepth 3 -name base -prune -o -type f -name PG_VERSION -exec head -c 9 {} +'
@@ -140,17 +172,20 @@ export async function readPostgresMajor(directory: AppDirectory): Promise<number
 }
 
 /**
- * Streams files that nobody writes to as a tar archive. Device nodes and sockets are left out.
- * @param options.paths relative to `directory`. Missing ones are skipped. Default: all of it
+ * Streams files as a tar archive, leaving out device nodes and sockets. Nothing may write to the files
+ * in the meantime.
+ * @param options.paths the paths to include, relative to `directory`. Missing paths are skipped.
+ *   Default: the whole directory
  * @param options.exceptLinksTo leaves out the symlinks whose target is below this path
- * @throws ProgramError, for example if a file changes while it is read
+ * @throws ProgramError, for example if a file changes while it is being read
  */
 export function packFiles(
   directory: AppDirectory,
   options: { paths?: readonly string[]; exceptLinksTo?: string; signal?: AbortSignal } = {},
 ): AsyncGenerator<Buffer> {
   const { paths = ['.'], exceptLinksTo, signal } = options
-  // `find` fails for a missing path as it does for an unreadable one, so only its messages tell them apart.
+  // `find` exits with the same status for a missing path as for an unreadable one, so the script checks
+  // the error messages to tell them apart.
   const script = String.raw`set -o pipefail; cd /files
     list() {
       { errors=$(xargs -0r sh -c 'find "$@" ! -type b,c,s ! -lname "$0" -print0' "$0" 2>&1 >&3); } 3>&1 ||
@@ -167,9 +202,10 @@ export function packFiles(
 }
 
 /**
- * Extracts a tar archive, which may be hostile.
- * @param options.into a path below `directory`, which is created
- * @throws ProgramError if an entry is a device node or leads outside, or if the archive is damaged or incomplete
+ * Extracts an untrusted tar archive into a directory.
+ * @param options.into the subdirectory of `directory` to extract into, which is created if necessary
+ * @throws ProgramError if an entry is a device node or points outside the directory, or if the archive
+ *   is damaged or incomplete
  */
 export async function unpackFiles(
   archive: AsyncIterable<Buffer>,
@@ -177,9 +213,12 @@ export async function unpackFiles(
   { into = '.', signal }: { into?: string; signal?: AbortSignal | undefined } = {},
 ): Promise<void> {
   const quiet = '--warning=no-timestamp --warning=no-unknown-keyword'
-  // A directory gets its mode last, because a read-only directory's files may be anywhere in the archive.
-  // `tar` accepts an archive that is cut between two entries, but with `--block-number` it prints how the archive ended.
-  // `cat` reads what follows that end, so that a failure of the sender can't go unnoticed.
+  // Directory permissions are restored last, because the files of a read-only directory can appear
+  // anywhere in the archive.
+  //
+  // `tar` silently accepts an archive that is truncated between two entries, so `--block-number` is
+  // used to make it print how the archive ended. `cat` then reads the rest of the input, so that a
+  // failure of the sender is always noticed.
   const extract = `${TAR} ${quiet} --extract --same-owner --same-permissions --delay-directory-restore --block-number`
   const script = `set -e; mkdir -p "/files/$0"; cd "/files/$0"
     end=$(${extract})
@@ -198,7 +237,11 @@ export async function unpackFiles(
   if (absolute.length > 0) throw new ProgramError(failure, null, absolute)
 }
 
-/** Copies everything from one directory into another, with owners, times, hard links and holes. @throws ProgramError */
+/**
+ * Copies everything from one directory into another, preserving owners, timestamps, hard links and
+ * sparse files.
+ * @throws ProgramError
+ */
 export async function copyFiles(from: AppDirectory, to: AppDirectory, signal?: AbortSignal) {
   const script = `cd /from && find . ! -type b,c,s -print0 | ${PACK} -T - |
     ${TAR} -C /to --extract --same-owner --same-permissions --warning=no-timestamp`
@@ -211,8 +254,10 @@ export async function copyFiles(from: AppDirectory, to: AppDirectory, signal?: A
 }
 
 /**
- * Makes files from another host or from an archive safe to use, by removing device nodes and setuid bits.
- * @param owner their new owner as `UID:GID`, and the mode of their directory. Default: both stay as they are
+ * Makes files from another host or from an archive safe to use, by removing device nodes and setuid
+ * bits.
+ * @param owner the files' new owner as `UID:GID`, and the new mode of `directory`. By default, neither
+ *   is changed.
  */
 export async function adoptFiles(
   directory: AppDirectory,

@@ -1,4 +1,7 @@
-/** Keeps the supervisor from starting a service on a lost volume, or a second database server on the same volume. */
+/**
+ * Keeps the supervisor from starting a service on a lost volume, or a second database server on the
+ * same volume.
+ */
 import {
   type DockerClient,
   ignoreMissing,
@@ -13,10 +16,13 @@ import { listWriters, type Volumes } from './volumes.ts'
 
 /** A service that is about to start. */
 export interface VolumeUser {
-  /** Its name in the application's `muster.yaml`. */
+  /** The service's name in the application's `muster.yaml`. */
   readonly service: string
   readonly mounts: readonly DataMount[]
-  /** Undefined for a service in the agent's own configuration. Its volumes have no records, as in Compose. */
+  /**
+   * Undefined for a service in the agent's configuration, because Muster keeps no records for the
+   * volumes of such a service. They behave as they do in Compose.
+   */
   readonly volumes: Volumes | undefined
 }
 
@@ -31,8 +37,10 @@ export class VolumeGuard {
   }
 
   /**
-   * Calls `start` unless a volume is lost, or already has a database server. Nothing else starts on those volumes in the meantime.
-   * @throws VolumeLostError, another error that says why the service must not start, or the errors of `start`
+   * Calls `start`, unless one of the service's volumes is lost or a database server is already running
+   * on it. No other service can start on the same volumes until `start` has finished.
+   * @throws VolumeLostError, another error that explains why the service must not start, or whatever
+   *   `start` throws
    */
   start<T>({ mounts, volumes }: VolumeUser, start: () => Promise<T>): Promise<T> {
     const sourceOf = ({ volume }: DataMount) => volumes?.sourceOf(volume) ?? volume
@@ -45,9 +53,10 @@ export class VolumeGuard {
   }
 
   /**
-   * Returns the ID of the image that a pulled database server must run: the one that was tried on its data. A newer image
-   * under the same tag waits for a deploy, which tries it on a copy.
-   * @throws if the settings name an image that no deploy has tried
+   * Returns the ID of the image that a database server must run, which is the image that has been
+   * tested with its data. A newer image with the same tag isn't used until a deploy has tested it on a
+   * copy of the data.
+   * @throws if the settings name an image that no deploy has tested
    */
   async chooseImage({ mounts, volumes }: VolumeUser, wanted: Image): Promise<string> {
     for (const { volume } of mounts.filter(isServerMount)) {
@@ -64,7 +73,8 @@ export class VolumeGuard {
   }
 
   /**
-   * Records that a service runs on its volumes.
+   * Updates the records of a service's writable volumes with the image that the service runs and, for a
+   * database server, its credentials.
    * @param image undefined unless the service runs a pulled image
    */
   async noteRunning(
@@ -94,7 +104,11 @@ export class VolumeGuard {
     return queue.run(() => this.#inTurn(others, work))
   }
 
-  /** The lock files of database servers don't work across containers. Docker also knows the containers of a killed agent. */
+  /**
+   * Throws if a container already runs a database server on `source`. The server's own lock files can't
+   * prevent a second server, because they don't work across containers. Asking Docker also finds
+   * containers that a killed agent left behind.
+   */
   async #assertNoServerOn(source: string): Promise<void> {
     for (const writer of await listWriters(this.#docker, source))
       if (runsServerAt(writer.Config, writer.target))
@@ -104,7 +118,10 @@ export class VolumeGuard {
   }
 }
 
-/** True if a container, which need not be one of Muster's, runs a database server that has its files at `target`. */
+/**
+ * Returns true if a container runs a database server that stores its files at `target`. The container
+ * doesn't have to be managed by Muster.
+ */
 export function runsServerAt(config: InspectedContainer['Config'], target: string): boolean {
   const env = Object.fromEntries((config.Env ?? []).map(pair => pair.split('=')))
   const command = config.Cmd ?? config.Entrypoint ?? []
@@ -112,7 +129,7 @@ export function runsServerAt(config: InspectedContainer['Config'], target: strin
   return detectDataMounts(settings).some(isServerMount)
 }
 
-/** Returns undefined if Docker doesn't have the image. */
+/** Returns the ID of an image, or undefined if Docker doesn't have the image. */
 export async function readImageId(docker: DockerClient, image: string): Promise<string | undefined> {
   const path = `/images/${encodeURIComponent(image)}/json`
   return (await docker.ask('GET', path, InspectedImage).catch(ignoreMissing))?.Id

@@ -13,14 +13,27 @@ import { listFiles, PACK } from './files.ts'
 import type { Container } from './private-server.ts'
 
 const SQLITE_PAGE_BYTES_MIN = 512
-/** Smaller holes cost too little to matter. */
+/**
+ * The minimum total size of a file's holes for it to be treated as sparse. Smaller holes waste too
+ * little space to matter.
+ */
 const HOLE_BYTES_MIN = 2 ** 20
-/** An application can create any number of databases, and their paths are held in memory. */
+/**
+ * The limit for the total length of the paths of copied files. It is needed because the paths are held
+ * in memory, and an application can create any number of databases.
+ */
 const PATHS_BYTES_MAX = 64 * 2 ** 20
-/** The container resumes when the input ends, so it also resumes if this process is killed. */
+/**
+ * A shell script that pauses a container until the script's standard input is closed. The container
+ * therefore also resumes if this process is killed.
+ */
 const PAUSE = `trap '' PIPE; docker --host "$0" pause "$1"; paused=$?; [ $paused != 0 ] || timeout 30 cat; status=$?
   docker --host "$0" unpause "$1" >/dev/null && exit $((paused + status))`
-/** Files may change or vanish while they are read, but any other complaint is an error. `-C` switches to the copies after the other files. */
+/**
+ * A shell script that archives a volume, using the copies in `/copies` in place of the special files.
+ * It tolerates files that change or disappear while they are read, but fails on any other error. `-C`
+ * makes `tar` switch to the copies after the other files.
+ */
 const PACK_WITH_COPIES = String.raw`set -eo pipefail; export TMPDIR=/copies
   sort -z >/copies/replaced
   tar -C /copies/sqlite -xf /copies/sparse.tar --numeric-owner --same-owner --same-permissions
@@ -32,8 +45,10 @@ const PACK_WITH_COPIES = String.raw`set -eo pipefail; export TMPDIR=/copies
   ! grep -vE ': (No such file or directory|File removed before we read it|file changed as we read it|File shrank by .*)$' /copies/errors >&2`
 
 /**
- * Copies the SQLite databases and the sparse files of a volume. See `copy-special-files.sh` for the layout of `copies`.
- * @returns the paths that the copies stand in for, such as `./db/shop.db-wal`, byte for byte as Latin-1
+ * Copies the SQLite databases and sparse files of a volume. See `copy-special-files.sh` for the layout
+ * of `copies`.
+ * @returns the paths that the copies replace, such as `./db/shop.db-wal`, decoded as Latin-1 so that
+ *   every byte is preserved
  * @throws ProgramError
  */
 export async function copySpecialFiles(
@@ -41,7 +56,8 @@ export async function copySpecialFiles(
   copies: AppDirectory,
   signal: AbortSignal,
 ): Promise<string[]> {
-  // SQLite needs to write to the volume for its locks. A forged journal can make it delete any file that it sees.
+  // The volume must be writable, because SQLite needs that for its locks. Confinement matters here
+  // because a forged journal can make SQLite delete any file that it can see.
   const options = { write: { '/files': volume, '/copies': copies } }
   const command = ['nice', ...scriptCommand('copy-special-files.sh')]
   const output = streamOutput(
@@ -60,7 +76,10 @@ export async function copySpecialFiles(
   return text.split('\0').slice(0, -1)
 }
 
-/** Streams a volume as a tar archive, with consistent SQLite databases. @param copies an empty directory for those */
+/**
+ * Streams a volume that is in use as a tar archive, with consistent copies of its SQLite databases.
+ * @param copies an empty directory in which to store those copies temporarily
+ */
 export async function* packLiveFiles(
   volume: AppDirectory,
   copies: AppDirectory,
@@ -77,7 +96,11 @@ export async function* packLiveFiles(
   yield* streamOutput(io => runConfined(command, { ...options, ...io, input: input() }), signal)
 }
 
-/** Pauses a container during `work`, for at most 30 seconds. @throws if it takes longer, because the copy may then be torn */
+/**
+ * Pauses a container while `work` runs, for at most 30 seconds.
+ * @throws if `work` takes longer, because the container has then resumed and a copy of its files may be
+ *   inconsistent
+ */
 export async function whilePaused({ socket, id }: Container, work: () => Promise<void>): Promise<void> {
   const input = new PassThrough()
   const paused = deferred<void>()

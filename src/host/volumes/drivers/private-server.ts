@@ -1,4 +1,7 @@
-/** Runs a database server without a network, so that no client reaches it, and a hostile dump reaches nothing. */
+/**
+ * Runs a *private server*: a temporary database server without a network, so that no client can connect
+ * to it and a malicious dump can't reach anything.
+ */
 import { randomUUID } from 'node:crypto'
 import { createReadStream, readFileSync } from 'node:fs'
 import { open } from 'node:fs/promises'
@@ -19,7 +22,9 @@ import { hasFiles, listFiles } from './files.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
 import type { Volumes } from './volumes.ts'
 
-/** The settings of a database service that its private server needs. */
+/**
+ * The settings of a database service that are needed to run it as a private server, without a network.
+ */
 export interface PrivateServer {
   readonly image: string
   readonly engine: Engine
@@ -27,21 +32,21 @@ export interface PrivateServer {
   readonly entrypoint: readonly string[] | undefined
   readonly user: string | undefined
   readonly env: Readonly<Record<string, string>>
-  /** Its `volumes`, as Docker takes them. */
+  /** The service's `volumes`, in the format that Docker expects. */
   readonly volumes: readonly string[]
   /** The server counts as ready only when it listens on this port. */
   readonly port: number | undefined
   /** Default: 10 minutes. */
   readonly readyTimeoutMs: number | undefined
-  /** More keys of Docker's `HostConfig`. */
+  /** Security options to add to Docker's `HostConfig`. */
   readonly security: object
 }
 
-/** The files that a private server gets in place of one of its volumes. */
+/** The files that are mounted into a private server in place of one of its volumes. */
 export interface ServerFiles {
   readonly volume: string
   readonly directory: AppDirectory | undefined
-  /** True if it gets the volume itself. */
+  /** True if the volume itself is mounted, rather than a separate directory. */
   readonly isLive: boolean
   /** The path of a dump to load into the empty directory. */
   readonly dump?: string
@@ -54,15 +59,27 @@ export interface Container {
 }
 
 const LABEL = 'muster.private-server'
-/** The usual images run the scripts in this directory on a new database. A dump already has their results. */
+/**
+ * The official database images run the scripts in this directory when they create a new database. The
+ * scripts must not run again, because a dump already contains their results.
+ */
 const INIT_DIRECTORY = '/docker-entrypoint-initdb.d'
-/** PostgreSQL, MySQL, MariaDB and MongoDB each have one such file for a whole server. */
+/**
+ * Matches a file that exists exactly once in the data of a PostgreSQL, MySQL, MariaDB or MongoDB
+ * server. Counting these files reveals whether a server created a new database.
+ */
 const SERVER_MARKER = /(^|\/)(global\/pg_control|ibdata1|WiredTiger)$/
-/** The dumps of the usual tools say so at their start, and say at their end that they are complete. */
+/**
+ * Matches the header that the standard tools write at the start of a dump. A dump with such a header is
+ * only complete if it also ends with a line that matches `DUMP_END`.
+ */
 const DUMP_START = /^-- (PostgreSQL database|(MySQL|MariaDB) dump|account: |databases$)/m
 const DUMP_END = /^-- (end of the dump|PostgreSQL database (cluster )?dump complete|Dump completed)/m
 const READY_MS_MAX = 600_000
-/** A server can open its port before it has read its files, so it must stay up for this long. */
+/**
+ * How long a server must keep listening before it counts as ready. A server can open its port before it
+ * has read its files, and may still fail after that.
+ */
 const STABLE_MS = 2_000
 const STOP_S = 120
 const NOT_FOUND = 127
@@ -81,7 +98,10 @@ export function dumpFrom(container: Container, engine: Engine, signal: AbortSign
   return streamOutput(io => run(command, { ...io, failure: 'the dump failed:' }), signal)
 }
 
-/** Starts a server on files that no other server uses, and streams a dump of all its databases. */
+/**
+ * Starts a private server on the given files, and streams a dump of all its databases. No other server
+ * may be using the files.
+ */
 export async function* dumpFiles(
   volumes: Volumes,
   server: PrivateServer,
@@ -93,7 +113,11 @@ export async function* dumpFiles(
   await container.stop()
 }
 
-/** Proves that a server works with some files, or loads a dump into them. @throws with the reason, and the server's last lines */
+/**
+ * Verifies that a database server can run on the given files, by starting a private server on them. If
+ * `files` includes a dump, the dump is loaded instead.
+ * @throws an error that explains the failure, including the server's last log lines if it didn't start
+ */
 export async function verifyServer(
   volumes: Volumes,
   server: PrivateServer,
@@ -121,7 +145,10 @@ export async function verifyServer(
     )
 }
 
-/** Also removes the servers that a killed process or a power loss left behind. */
+/**
+ * Removes all of the application's private servers and their anonymous volumes, including any that were
+ * left behind by a killed process or a power loss.
+ */
 export async function removePrivateServers({ docker, application }: Volumes): Promise<void> {
   for (const { Id, Mounts } of await listContainers(docker, { label: [`${LABEL}=${application}`] })) {
     await docker.tell('DELETE', `/containers/${Id}`, { query: { force: 1 } })
@@ -146,7 +173,8 @@ async function loadDump(
     throw new Error('the dump is not SQL text. Convert it with: pg_restore --no-owner -f dump.sql FILE')
   if (head.trim() === '' || (DUMP_START.test(head) && !DUMP_END.test(tail)))
     throw new Error('the dump is incomplete')
-  // A dump of a whole server creates its databases. Any other dump goes into the database that the image creates.
+  // A dump of a whole server creates its databases. Any other dump goes into the database that the
+  // image creates.
   const scope = /^(CREATE (DATABASE|ROLE) |-- account: |-- databases$)/m.test(head)
     ? 'server'
     : 'database'
@@ -165,9 +193,10 @@ async function loadDump(
 function envForLoading(env: PrivateServer['env'], scope: 'server' | 'database', head: string) {
   const { POSTGRES_INITDB_WALDIR: _, ...others } = env
   const result: Record<string, string> = {}
-  // From PostgreSQL 14 on, the image rejects such passwords by default.
+  // The dump contains MD5 password hashes, which the official image rejects by default since PostgreSQL 14.
   if (head.includes(" PASSWORD 'md5")) result['POSTGRES_HOST_AUTH_METHOD'] = 'md5'
-  // Loading needs root, whose password still ends up being a random one.
+  // Loading the dump requires the root password, so generate the random password here instead of
+  // letting the image do it.
   for (const [name, value] of Object.entries(others))
     if (name.endsWith('_RANDOM_ROOT_PASSWORD') && value)
       result[name.replace('RANDOM_', '')] = randomUUID()
@@ -175,7 +204,10 @@ function envForLoading(env: PrivateServer['env'], scope: 'server' | 'database', 
   return scope === 'server' ? { ...result, POSTGRES_DB: 'postgres' } : result
 }
 
-/** Resolves when the server is ready. Disposing of the result removes its container. */
+/**
+ * Starts a private server, and resolves once it is ready. Disposing of the result removes the
+ * container.
+ */
 async function startServer(
   volumes: Volumes,
   server: PrivateServer,
@@ -205,7 +237,10 @@ async function startServer(
   }
 }
 
-/** @returns false if the server exits, or isn't ready in time */
+/**
+ * Waits until a private server is ready.
+ * @returns false if the server exits or doesn't become ready in time
+ */
 async function waitUntilReady(
   { docker }: Volumes,
   container: Container,
@@ -220,7 +255,7 @@ async function waitUntilReady(
       ? await statusOf(inDatabase(container, engine, 'ready'), signal)
       : NOT_FOUND
     if (status !== NOT_FOUND) return status === 0 && 'ready'
-    // Without the usual client programs, an open port is all that we can see.
+    // The database's client programs aren't available, so fall back to checking that the port is open.
     listensSinceMs =
       port === undefined || isListening(Pid, port) ? (listensSinceMs ?? Date.now()) : undefined
     return Date.now() >= (listensSinceMs ?? Infinity) + STABLE_MS && 'ready'
@@ -237,14 +272,14 @@ function statusOf(command: readonly string[], signal: AbortSignal): Promise<numb
   )
 }
 
-/** Looks at the sockets in the network namespace of a process. */
+/** Returns true if anything in the network namespace of the process `pid` listens on the TCP port. */
 function isListening(pid: number, port: number): boolean {
   const listener = new RegExp(`:${port.toString(16).padStart(4, '0')} 0+:0000 0A `, 'i')
   return ['tcp', 'tcp6'].some(table => {
     try {
       return listener.test(readFileSync(`/proc/${pid}/net/${table}`, 'utf8'))
     } catch {
-      return false // the process has just exited, or the kernel has no IPv6
+      return false // The process has just exited, or the kernel has no IPv6.
     }
   })
 }
@@ -255,7 +290,8 @@ function containerOptionsOf(volumes: Volumes, server: PrivateServer, files: read
     if (own?.directory && !own.isLive)
       return formatMount({ ...mount, volume: revealPath(own.directory) })
     if (own) return formatMount(mount)
-    // The service may still be running on its other volumes, so this server gets only settings and certificates.
+    // The service may still be running on its other volumes, so only mount those that hold
+    // configuration or certificates, and only read-only.
     const isSetting = mount.isReadOnly || mount.target.startsWith('/etc/')
     if (!isSetting || mount.target.startsWith(INIT_DIRECTORY)) return []
     return formatMount({ ...mount, options: ['ro'] })

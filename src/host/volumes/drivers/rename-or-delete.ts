@@ -1,4 +1,7 @@
-/** No other code renames or deletes a volume's directory. `test/repository/architecture.test.ts` checks that. */
+/**
+ * The only code that may rename or delete a volume's directory. `test/repository/architecture.test.ts`
+ * enforces this.
+ */
 import { existsSync, renameSync, rmdirSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { type DockerClient, ignoreMissing } from '../../../base/docker/index.ts'
@@ -10,10 +13,13 @@ export type DirectoryChange =
   /** Deletes a directory with its contents. A missing directory is not an error. */
   | { readonly delete: AppDirectory }
   | { readonly deleteContents: AppDirectory }
-  /** Docker refuses this while a container has the volume. */
+  /** Deletes a Docker volume. Docker refuses to do so while a container uses the volume. */
   | { readonly deleteDockerVolume: string; readonly docker: DockerClient }
 
-/** A rename is on the disk when this resolves. @throws the system's error, ProgramError, or Docker's errors */
+/**
+ * Renames or deletes a volume's directory. A rename has been flushed to disk by the time this resolves.
+ * @throws a file system error, ProgramError, or an error from Docker
+ */
 export async function renameOrDelete(change: DirectoryChange): Promise<void> {
   if ('deleteDockerVolume' in change) {
     const { docker, deleteDockerVolume: name } = change

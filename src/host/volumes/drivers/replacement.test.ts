@@ -1,5 +1,6 @@
 /**
- * Kills a real process after each step of a replacement, and then recovers as the next deploy does.
+ * Kills a real process after each step of replacing a volume's contents, and then recovers as the next
+ * deploy would.
  * @module-tag root
  */
 import { execFile } from 'node:child_process'
@@ -26,11 +27,13 @@ import { copyFiles } from './files.ts'
 import { Replacement } from './replacement.ts'
 
 interface Scenario extends Pick<Job, 'source' | 'isFinal'> {
-  /** Adds an empty bind mount to the commit. */
+  /** If set, an empty bind mount is replaced in the same commit, as a second volume. */
   readonly dockerSocket?: string
 }
 
-/** The photo is larger than the records in which `tar` reads, so half of an archive is a partial file. */
+/**
+ * The photo is larger than the records that `tar` reads, so that half an archive leaves a partial file.
+ */
 const PHOTO = 'photo'.repeat(10_000)
 const OLD = { page: 'old', 'uploads/old.jpg': PHOTO }
 const NEW = { page: 'new', 'uploads/new.jpg': PHOTO }
@@ -55,7 +58,8 @@ beforeAll(async () => {
     { volume: DATA_DIR, generation: 1, sequence: 1, reason: 'replaced' },
     files => copyFiles(new AppDirectory(`${fixtures}/new`), files),
   )
-  // A bundle starts ten times faster than the source. It finds Muster's scripts through these links.
+  // A bundle starts ten times faster than the source code. The bundle finds Muster's scripts through
+  // these symlinks.
   for (const name of ['bin', 'packaging']) symlinkSync(`${ownFolder()}/${name}`, `${fixtures}/${name}`)
   await build({
     input: `${ownFolder()}/test/support/drivers/replace-volumes.ts`,
@@ -93,7 +97,10 @@ describe('after a kill at any step, a volume has its complete old or its complet
   })
 })
 
-/** @param only selects the steps, such as `commit: rename PATH` */
+/**
+ * Runs the scenario once for each step, killing the process after that step, and checks the recovery.
+ * @param only selects the steps by their description, such as `commit: rename PATH`
+ */
 async function killAfterEachStep(scenario: Scenario, only = /./): Promise<void> {
   const { steps } = await killAndRecover(scenario, 0, scenario.isFinal)
   const chosen = [...steps.entries()].filter(([, step]) => only.test(step))
@@ -107,7 +114,12 @@ async function killAfterEachStep(scenario: Scenario, only = /./): Promise<void> 
   await Promise.all([work(), work()])
 }
 
-/** @param isFinal the decision of the recovery, which matters only while a commit is pending */
+/**
+ * Kills the replacement after step number `killAfter` (0 for no kill), then recovers and checks the
+ * volumes.
+ * @param isFinal whether the recovery completes or undoes the commit. It only matters while a commit is
+ *   pending.
+ */
 async function killAndRecover(scenario: Scenario, killAfter: number, isFinal: boolean) {
   const { source, dockerSocket = '' } = scenario
   const directory = mkdtempSync(`${fixtures}/host-`)
@@ -142,7 +154,7 @@ async function killAndRecover(scenario: Scenario, killAfter: number, isFinal: bo
   return { steps, wasPending }
 }
 
-/** @returns the steps that the program completed */
+/** Runs the replacement in a separate process, and returns the steps that the process completed. */
 async function runJob(job: Job): Promise<string[]> {
   const running = promisify(execFile)(process.execPath, [
     `${fixtures}/replace.mjs`,

@@ -1,12 +1,14 @@
 /**
- * The one way in which a volume's contents change: stage, verify, commit. The work happens in a directory next to the
- * volume that only root can enter:
+ * Replaces a volume's contents in three steps: stage, verify and commit. This is the only way in which
+ * they are replaced. The work is done in a staging directory next to the volume, which only root can
+ * enter:
  *
- *     files/       the new contents, until the commit renames them
- *     dump.sql     a dump from which a database server will create `files/`
- *     replaced/    the old contents after the commit, as a future snapshot
+ * - `files/` holds the new contents until the commit moves them into place.
+ * - `dump.sql` is a dump from which a database server will create `files/`.
+ * - `replaced/` holds the old contents after the commit, until they become a snapshot.
  *
- * A commit is provisional until `settle` makes it final or undoes it, because it may be one of several on different hosts.
+ * A commit is provisional until `settle` finalizes or undoes it, because it may be one of several
+ * commits on different hosts.
  */
 import { chmodSync, existsSync, mkdirSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
@@ -20,41 +22,53 @@ import { renameOrDelete } from './rename-or-delete.ts'
 import { describeSnapshot, makeDirectory } from './snapshots.ts'
 import { isSameDirectory, readIdentity, type Volumes, withRecord } from './volumes.ts'
 
-/** Where a source puts the new contents. It fills either `files` or `dump`. */
+/** Where a `Source` writes a volume's new contents. The source fills either `files` or `dump`. */
 export interface Staged {
   readonly volume: string
   readonly files: AppDirectory
-  /** The path of a file that doesn't exist yet. */
+  /** The path at which to create a SQL dump. The file doesn't exist yet. */
   readonly dump: string
-  /** A path on the same disk, for watching its free space. */
+  /** A path on the same disk, which can be used to monitor the free space. */
   readonly disk: string
 }
 
-/** Builds new contents for a volume. Whatever it does, the volume stays untouched. */
+/**
+ * Writes the new contents for a volume to its staging directory, without touching the volume itself.
+ */
 export type Source = (staged: Staged, signal: AbortSignal) => Promise<void>
 
-/** One volume of a commit. */
+/** The change that a commit makes to one volume. */
 export interface Change {
   readonly volume: string
   /** The pulled images that will run on the new contents. */
   readonly images: readonly VolumeImage[]
-  /** How the old contents are listed among the snapshots. */
+  /** The reason and generation to record in the snapshot of the old contents. */
   readonly replaced: { readonly reason: Reason; readonly generation: number }
 }
 
 const SUFFIX = '.muster-staging'
 
-/** The caller must make sure that only one `Replacement` works on an application at a time. */
+/**
+ * Stages, verifies and commits new contents for an application's volumes. The caller must ensure that
+ * only one `Replacement` works on an application at a time.
+ */
 export class Replacement {
   readonly #volumes: Volumes
-  /** Maps each staged volume to the path of its present directory, or to undefined if it keeps its contents. */
+  /**
+   * Maps each staged volume to the path of its live directory, or to undefined if the volume is staged
+   * in place and keeps its contents.
+   */
   readonly #staged = new Map<string, string | undefined>()
 
   constructor(volumes: Volumes) {
     this.#volumes = volumes
   }
 
-  /** @throws if the volume can't be replaced, or the errors of the source. The volume is then not staged */
+  /**
+   * Creates a staging directory for a volume, and lets `source` fill it with the new contents.
+   * @throws if the volume can't be replaced, or if `source` throws. In both cases, the volume is not
+   *   staged.
+   */
   async stage(volume: string, source: Source, signal: AbortSignal): Promise<void> {
     assert(this.#volumes.readRecords().commit === undefined, 'the last commit is settled first')
     this.#staged.delete(volume)
@@ -74,7 +88,10 @@ export class Replacement {
     this.#staged.set(volume, path)
   }
 
-  /** Lets `verify` and `commit` use a volume's present contents, for a new image that can't get a copy. */
+  /**
+   * Makes `verify` and `commit` use the volume's current contents. This is for a new image that can't
+   * be tested on a copy of the data.
+   */
   stageInPlace(volume: string): void {
     this.#staged.set(volume, undefined)
   }
@@ -102,9 +119,10 @@ export class Replacement {
   }
 
   /**
-   * Swaps the staged contents in. Nothing starts on these volumes until `settle`. A volume that is staged in place
-   * keeps its directory, and only gets its new images.
-   * @throws if a container still writes to a volume, or if a rename fails. `settle` then undoes what was done
+   * Moves the staged contents into place. No service can start on these volumes until `settle` is
+   * called. A volume that is staged in place keeps its directory, and only has its new images recorded.
+   * @throws if a container is still writing to a volume, or if a rename fails. `settle` then undoes the
+   *   partial commit.
    */
   async commit(changes: readonly Change[], deploy: Omit<PendingCommit, 'volumes'>): Promise<void> {
     const volumes: PendingCommit['volumes'] = []
@@ -114,9 +132,10 @@ export class Replacement {
   }
 
   /**
-   * Ends the pending commit, if there is one, and deletes everything that is staged. It is safe to repeat after a crash.
-   * @param isFinal true completes the commit for all of its volumes, and false undoes it for all of them
-   * @returns the snapshots with the replaced contents
+   * Completes or undoes the pending commit, if there is one, and deletes all staging directories. It is
+   * safe to call again after a crash.
+   * @param isFinal true to complete the commit for all of its volumes, false to undo it for all of them
+   * @returns the snapshots that hold the replaced contents
    */
   async settle(isFinal: boolean): Promise<DirectorySnapshot[]> {
     const { commit } = this.#volumes.readRecords()
@@ -132,14 +151,16 @@ export class Replacement {
     return replaced
   }
 
-  /** True if `settle` has something to do. */
+  /** Returns true if there is a pending commit or a staging directory for `settle` to clean up. */
   async isUnsettled(): Promise<boolean> {
     return this.#volumes.readRecords().commit !== undefined || (await this.#findStaging()).size > 0
   }
 
   /**
-   * Returns the path of a staged volume's present directory, or undefined if it is staged in place.
-   * @throws if this process didn't stage it, because one that replaces a killed process must not take old contents for new ones
+   * Returns the path of a staged volume's live directory, or undefined if the volume is staged in
+   * place.
+   * @throws if this process didn't stage the volume. A process that takes over from a killed one could
+   *   otherwise mistake the old contents for the new ones.
    */
   findStaged(volume: string): string | undefined {
     if (!this.#staged.has(volume))
@@ -187,24 +208,32 @@ export class Replacement {
     return revealPath(state.directory)
   }
 
-  /** Maps each volume that has a staging directory to the path of its own directory. */
+  /**
+   * Finds the volumes that have a staging directory, and maps each volume's name to the path of its
+   * live directory.
+   */
   async #findStaging(): Promise<Map<string, string>> {
     const found = new Map<string, string>()
     for (const { name } of this.#volumes.readRecords().volumes) {
-      // If Docker is down, a later command cleans up.
+      // If Docker is down, skip the volume and leave the cleanup to a later command.
       const state = await this.#volumes.inspect(name).catch(() => undefined)
       const path = state?.directory && revealPath(state.directory)
       if (path === undefined || !existsSync(path + SUFFIX)) continue
-      // Muster never stages below a parent that others can change, so whoever controls it planted this.
+      // Muster never stages in a parent directory that other users can modify, so a staging directory
+      // there was created by someone else and must be ignored.
       if (!isBindMount(name) || !(await this.#volumes.hasUnsafeParent(path))) found.set(name, path)
     }
     return found
   }
 
-  /** Deletes a volume's staging directory. Replaced contents in it become a snapshot first, so they are never deleted. */
+  /**
+   * Deletes a volume's staging directory. If it holds replaced contents, they are first turned into a
+   * snapshot, so that they aren't lost.
+   */
   async #clear(volume: string, path: string): Promise<DirectorySnapshot | undefined> {
     if (!existsSync(path + SUFFIX)) return undefined
-    // `docker volume prune` deletes the parent of a Docker volume's directory, but not Docker's root directory.
+    // Prefer Docker's root directory as the fallback location for the snapshot, because
+    // `docker volume prune` deletes the directory around a Docker volume's data.
     const isInDocker = volume !== DATA_DIR && !isBindMount(volume)
     const dockerRoot = isInDocker ? [`${dirname(dirname(dirname(path)))}/muster-snapshots`] : []
     const elsewhere = [...dockerRoot, `${path}.muster-snapshots`]
@@ -219,7 +248,10 @@ export class Replacement {
   }
 }
 
-/** Does whichever of the two renames are still missing. */
+/**
+ * Moves the live directory to `replaced/`, and the staged files into its place. A rename that was
+ * already done is skipped, so this can be repeated after a crash.
+ */
 async function swapIn(path: string): Promise<void> {
   const { live, staged, replaced } = directoriesAt(path)
   if (!existsSync(revealPath(staged))) return
@@ -227,7 +259,7 @@ async function swapIn(path: string): Promise<void> {
   await renameOrDelete({ rename: staged, to: live })
 }
 
-/** Undoes whichever of the two renames were done. */
+/** Reverses `swapIn`, undoing whichever of its two renames were done. */
 async function swapBack(path: string, next: VolumeRecord): Promise<void> {
   const { live, staged, replaced } = directoriesAt(path)
   if (!existsSync(revealPath(replaced))) return
@@ -244,7 +276,10 @@ function directoriesAt(path: string) {
   }
 }
 
-/** Lets an image create a database in an empty directory, whichever user it runs as. The images tighten the mode themselves. */
+/**
+ * Makes an empty directory writable for any user, so that a database image can initialize it regardless
+ * of the user that it runs as. The images restrict the permissions again themselves.
+ */
 async function prepareForInit(directory: AppDirectory, user: string | undefined, livePath: string) {
   const { uid, gid } = statSync(livePath)
   chmodSync(revealPath(directory), 0o1777)

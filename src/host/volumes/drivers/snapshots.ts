@@ -1,6 +1,7 @@
 /**
- * The snapshots that are plain directories: contents that a commit replaced, and files that a deploy set aside. Each is
- * `snapshots/ID`, with `files/` and `snapshot.json`, so it stays usable even if every other file of Muster is lost.
+ * Manages the snapshots that are stored as plain directories, which hold the contents that a commit
+ * replaced or files that a deploy set aside. Each snapshot is a directory `snapshots/ID` with `files/`
+ * and `snapshot.json`, so it stays usable even if all of Muster's other files are lost.
  */
 import { randomBytes } from 'node:crypto'
 import {
@@ -28,7 +29,7 @@ import { renameOrDelete } from './rename-or-delete.ts'
 
 export type SnapshotDescription = Omit<DirectorySnapshot, 'id' | 'atMs' | 'bytes'>
 
-/** A directory that is deleted when its scope ends. */
+/** A directory that is deleted when this object is disposed of. */
 export interface TemporaryDirectory extends AsyncDisposable {
   readonly directory: AppDirectory
 }
@@ -44,7 +45,7 @@ export class DirectorySnapshots {
     this.#root = root
   }
 
-  /** Lists the snapshots, the newest first. */
+  /** Lists the snapshots, newest first. */
   list(): DirectorySnapshot[] {
     return namesIn(`${this.#root}/snapshots`)
       .flatMap(id => readSnapshot(this.#pathOf(id)) ?? [])
@@ -56,7 +57,8 @@ export class DirectorySnapshots {
   }
 
   /**
-   * Creates a snapshot. It appears in the list only once it is complete and on the disk.
+   * Creates a snapshot whose files are written by `fill`. The snapshot isn't listed until it is
+   * complete and flushed to disk.
    * @returns undefined if `fill` wrote no files
    */
   async create(
@@ -72,10 +74,12 @@ export class DirectorySnapshots {
   }
 
   /**
-   * Moves a directory that `describeSnapshot` has prepared into the list. It is never copied: if it is on another disk,
-   * it stays on that disk, and the list gets a symlink. It is safe to repeat this after a crash.
-   * @param elsewhere directories on that other disk, in order of preference
-   * @returns undefined if it has no files. It is then left where it is
+   * Turns a directory that `describeSnapshot` has prepared into a snapshot, by moving it into
+   * `snapshots/`. The files are never copied. If they are on another disk, they stay on that disk and
+   * `snapshots/` gets a symlink to them. It is safe to call again after a crash.
+   * @param elsewhere directories on that other disk in which to store the snapshot, in order of
+   *   preference
+   * @returns undefined if the directory has no files, in which case it is left where it is
    */
   async take(path: string, elsewhere: readonly string[] = []): Promise<DirectorySnapshot | undefined> {
     const files = new AppDirectory(`${path}/files`)
@@ -87,7 +91,7 @@ export class DirectorySnapshots {
       )
     const bytes = await measure(files)
     const snapshot = { ...described, bytes: Number.isFinite(bytes) ? bytes : 0 }
-    // The size is only for display, so a full disk must not stop the rest.
+    // Ignore write errors, such as a full disk, because the size is only used for display.
     await writeFileAtomic(`${path}/snapshot.json`, JSON.stringify(snapshot)).catch(() => undefined)
     const listed = this.#pathOf(snapshot.id)
     const targets = [listed, ...elsewhere.map(parent => `${parent}/${snapshot.id}`)]
@@ -106,7 +110,10 @@ export class DirectorySnapshots {
     return snapshot
   }
 
-  /** The description goes first, so that a half-deleted snapshot is never listed. */
+  /**
+   * Deletes a snapshot. Its `snapshot.json` is deleted first, so that a half-deleted snapshot is never
+   * listed.
+   */
   async delete(id: string): Promise<void> {
     const listed = this.#pathOf(id)
     const path = realpathSync(listed)
@@ -116,7 +123,10 @@ export class DirectorySnapshots {
     removeLink(listed)
   }
 
-  /** Deletes the snapshots that are kept only for a while. All others stay until the operator deletes them. */
+  /**
+   * Deletes the `image-change` and `scratch` snapshots that exceed their retention limits. All other
+   * snapshots stay until the operator deletes them.
+   */
   async deleteExpired(nowMs: number): Promise<void> {
     const all = this.list()
     const copies = all.filter(({ reason }) => reason === 'image-change')
@@ -132,7 +142,10 @@ export class DirectorySnapshots {
     for (const { id } of expired) await this.delete(id)
   }
 
-  /** Makes an empty directory on the disk of Muster's state, and deletes those that killed processes left there. */
+  /**
+   * Creates an empty temporary directory on the same disk as Muster's state. Also deletes any temporary
+   * directories that killed processes left behind.
+   */
   async temporary(): Promise<TemporaryDirectory> {
     const parent = `${this.#root}/temporary`
     mkdirSync(parent, { recursive: true, mode: 0o700 })
@@ -148,12 +161,18 @@ export class DirectorySnapshots {
   }
 }
 
-/** True for the snapshots that only the operator deletes, because they may have the only copy of a write. */
+/**
+ * Returns true for a snapshot that is never deleted automatically, because it may hold the only copy of
+ * some data.
+ */
 export function isKeptForGood({ reason }: Pick<DirectorySnapshot, 'reason'>): boolean {
   return reason !== 'image-change' && reason !== 'scratch'
 }
 
-/** Gives a future snapshot its ID, by writing `snapshot.json` into the directory at `path`. */
+/**
+ * Prepares the directory at `path` to become a snapshot, by writing a `snapshot.json` with a new ID
+ * into it.
+ */
 export async function describeSnapshot(path: string, description: SnapshotDescription): Promise<void> {
   const snapshot = { ...description, id: randomBytes(32).toString('hex'), atMs: Date.now(), bytes: 0 }
   await writeFileAtomic(`${path}/snapshot.json`, JSON.stringify(snapshot))

@@ -9,20 +9,26 @@ import type { Source } from './replacement.ts'
 import { makeDirectory } from './snapshots.ts'
 import type { Volumes } from './volumes.ts'
 
-/** A volume's contents on their way: a tar archive of its files, or the SQL text of a dump. */
+/** A volume's contents as a stream: either a tar archive of its files, or a SQL dump. */
 export interface Archive {
   readonly format: 'tar' | 'sql'
   readonly chunks: AsyncIterable<Buffer>
 }
 
-/** Files that a service wrote outside its volumes, as a tar archive, and the directory in the volume that gets them. */
+/**
+ * A tar archive of files that a service wrote outside its volumes. `into` is the directory inside the
+ * volume to which they are extracted.
+ */
 export interface WrittenArchive {
   readonly into: string
   readonly read: (signal: AbortSignal) => AsyncIterable<Buffer>
 }
 
 const PASSWD_BYTES_MAX = 2 ** 20
-/** SQLite would apply the log of a database that is overwritten to the one that takes its place. */
+/**
+ * A shell script that copies `/written` over `/files`. It first deletes the SQLite logs of each file
+ * that is overwritten, because SQLite would apply the old database's log to the new database.
+ */
 const MERGE = String.raw`set -eo pipefail; cd /written
   find . -type f -print0 | while IFS= read -r -d '' file; do
     for log in "/files/$file"-{wal,shm,journal}; do [ ! -f "$log" ] || rm -- "$log"; done
@@ -30,8 +36,9 @@ const MERGE = String.raw`set -eo pipefail; cd /written
   cp -aT --remove-destination . /files`
 
 /**
- * Stages an archive from another host, a snapshot or the operator's machine.
- * @param owner `UID:GID` for a container's files. Default: the owners in the archive
+ * Returns a `Source` that stages an archive from another host, a snapshot or the user's machine.
+ * @param owner the owner for a container's files, as `UID:GID`. Default: the owners recorded in the
+ *   archive
  */
 export function fromArchive({ format, chunks }: Archive, owner?: string): Source {
   return async ({ files, dump }, signal) => {
@@ -42,7 +49,10 @@ export function fromArchive({ format, chunks }: Archive, owner?: string): Source
   }
 }
 
-/** Stages a copy of the volume itself, on which a new image can be tried. Its writers must have stopped. */
+/**
+ * Returns a `Source` that stages a copy of the volume's current contents, so that a new image can be
+ * tested on the copy. Everything that writes to the volume must have stopped.
+ */
 export function fromItself(volumes: Volumes): Source {
   return async ({ volume, files }, signal) => {
     const { directory } = await volumes.open(volume)
@@ -52,8 +62,11 @@ export function fromItself(volumes: Volumes): Source {
 }
 
 /**
- * Stages a copy of the volume with written files on top of it. The writers of both must have stopped. Directories get
- * their owners from the archives, so an archive of a container's files must have an entry for `.`.
+ * Returns a `Source` that stages a copy of the volume, and adds the files that services wrote outside
+ * their volumes. Everything that writes to the volume or to those files must have stopped.
+ *
+ * Directories get their owners from the archives, so an archive of a container's files must have an
+ * entry for `.`.
  */
 export function fromWrittenFiles(volumes: Volumes, archives: readonly WrittenArchive[]): Source {
   return async (staged, signal) => {
@@ -72,9 +85,10 @@ export function fromWrittenFiles(volumes: Volumes, archives: readonly WrittenArc
 }
 
 /**
- * Returns the `UID:GID` that imported files get, because the owners on the operator's machine mean nothing in a
- * container. That is the owner of the volume's present directory, or else the user that the container runs as.
- * @throws Docker's errors
+ * Returns the owner for imported files as `UID:GID`, because the owners on the user's machine are
+ * meaningless in a container. The result is the owner of the volume's current directory or, if that is
+ * root, the user that the container runs as.
+ * @throws if the image has no such user, or an error from Docker
  */
 export async function ownerOfImport(
   volumes: Volumes,
@@ -100,9 +114,11 @@ export async function ownerOfImport(
     const archive = await docker.stream('GET', `/containers/${Id}/archive`, { query }).catch(() => [])
     for await (const chunk of archive) if ((passwd += chunk).length > PASSWD_BYTES_MAX) break
   } finally {
-    await docker.tell('DELETE', `/containers/${Id}`, { query: { v: 1 } }) // it never ran, so its volumes are empty
+    // The container never ran, so its volumes hold no data and can be deleted.
+    await docker.tell('DELETE', `/containers/${Id}`, { query: { v: 1 } })
   }
-  // The file is inside a tar archive, whose header and padding end with NUL.
+  // Also split at NUL, because `/etc/passwd` is still wrapped in a tar archive, whose header and
+  // padding end with NUL bytes.
   const rows = passwd.split(/[\0\n]/).map(line => line.split(':'))
   const [, , ownUid = name, ownGid = '0'] =
     rows.find(row => row.length === 7 && [row[0], row[2]].includes(name)) ?? []

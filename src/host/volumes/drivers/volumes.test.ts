@@ -1,5 +1,6 @@
 /**
- * Lost volumes, bind mounts, and the snapshots that replacements leave.
+ * Tests for lost volumes, bind mounts, and the snapshots that are left when a volume's contents are
+ * replaced.
  * @module-tag root
  */
 import { describe, expect, onTestFinished, test } from 'vitest'

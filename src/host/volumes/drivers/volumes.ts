@@ -1,4 +1,7 @@
-/** The volumes of one application on this host, and their records. Both the agent and `muster receive` use it. */
+/**
+ * Manages the volumes of one application on this host, and their records. Used by both the agent and
+ * `muster receive`.
+ */
 import {
   type BigIntStats,
   chmodSync,
@@ -38,9 +41,9 @@ import { DirectorySnapshots } from './snapshots.ts'
 
 export interface VolumesOptions {
   readonly application: string
-  /** The application's directory in Muster's state. */
+  /** The application's directory inside Muster's state directory. */
   readonly directory: string
-  /** The user of the application's processes. */
+  /** The user that the application's processes run as. */
   readonly user: string
   readonly dockerSocket: string
 }
@@ -48,14 +51,20 @@ export interface VolumesOptions {
 export interface VolumeState {
   readonly name: string
   readonly exists: boolean
-  /** Undefined if the volume is missing, or if another volume driver of Docker manages it. */
+  /**
+   * Undefined if the volume is missing, or isn't a plain local directory (for example, because another
+   * Docker volume driver manages it).
+   */
   readonly directory: AppDirectory | undefined
-  /** True if the volume has a record, but is missing, is another directory now, or was emptied under a database server. */
+  /**
+   * True if the volume has a record, but its directory is missing, has been replaced by a different
+   * directory, or is empty although it held a database.
+   */
   readonly isLost: boolean
   readonly record: VolumeRecord | undefined
 }
 
-/** Why a volume's contents can't be replaced by a rename. */
+/** Why a volume's contents can't be replaced by renaming its directory. */
 export type Obstacle = 'bind-mount-has-files' | 'mount-point' | 'other-driver' | 'unsafe-parent'
 
 export class VolumeLostError extends MusterError {
@@ -71,7 +80,10 @@ export class VolumeLostError extends MusterError {
 
 const DockerVolumes = z.object({ Volumes: z.array(InspectedVolume).nullish() })
 const DELETED: Identity = { born: 'deleted', inode: '' }
-/** With the setgid bit, new files get the user's own group, instead of their writable layer's. */
+/**
+ * The setgid bit makes new files belong to the user's own group, rather than to the group of the
+ * process's writable layer.
+ */
 const DATA_DIR_MODE = 0o2700
 const LOCK_WAIT_MS = 30_000
 
@@ -92,19 +104,28 @@ export class Volumes {
     this.snapshots = new DirectorySnapshots(this.#root)
   }
 
-  /** Returns what a container mounts for a volume: Docker's name for it, or a path. */
+  /**
+   * Returns the mount source for a volume, which is either the name of a Docker volume or a path on the
+   * host.
+   */
   sourceOf(name: string): string {
     if (name === DATA_DIR) return dataDirOf(this.#options.directory)
     return isBindMount(name) ? name : fullNameOf(this.application, name)
   }
 
-  /** Gives files to the user of the application's processes, whose ID differs from host to host. */
+  /**
+   * Changes the owner of the files to the user that the application's processes run as. That user's ID
+   * differs from host to host.
+   */
   async giveToProcesses(directory: AppDirectory): Promise<void> {
     const { uid, gid } = this.#findAccount()
     await adoptFiles(directory, { ids: `${uid}:${gid}`, mode: DATA_DIR_MODE.toString(8) })
   }
 
-  /** Changes nothing. @throws Docker's errors, or an error if the records are damaged */
+  /**
+   * Returns the current state of a volume, without changing anything.
+   * @throws an error from Docker, or an error if the records file is damaged
+   */
   async inspect(name: string): Promise<VolumeState> {
     const record = this.readRecords().volumes.find(each => each.name === name)
     const { directory, identity } = await this.#locate(name)
@@ -119,7 +140,9 @@ export class Volumes {
     }
   }
 
-  /** Lists the names of the application's volumes in Docker, including those that Muster didn't create. */
+  /**
+   * Lists the names of the application's volumes in Docker, including those that Muster didn't create.
+   */
   async listInDocker(signal: AbortSignal): Promise<string[]> {
     const prefix = this.sourceOf('')
     const { Volumes: all } = await this.docker.ask('GET', '/volumes', DockerVolumes, { signal })
@@ -127,8 +150,10 @@ export class Volumes {
   }
 
   /**
-   * Creates a volume's directory if it is missing, and records a volume that has no record yet. A lost volume stays lost.
-   * @param acceptsLoss true records whatever is there now. Only the operator's consent may lead to that
+   * Creates a volume's directory if it is missing, and adds a record for the volume if it has none. By
+   * default, a lost volume still counts as lost afterwards.
+   * @param acceptsLoss if true, a lost volume's current directory is recorded as the valid one. Only
+   *   pass true with the operator's consent.
    */
   async create(name: string, acceptsLoss = false): Promise<void> {
     const source = this.sourceOf(name)
@@ -156,7 +181,8 @@ export class Volumes {
   }
 
   /**
-   * Call this before anything starts on a volume, or reads it as the application's data.
+   * Verifies that a volume is safe to use and returns its state, creating the volume if it is new. Call
+   * this before starting anything on the volume, or reading the application's data from it.
    * @throws VolumeLostError, or an error if a commit was interrupted
    */
   async open(name: string): Promise<VolumeState> {
@@ -171,13 +197,16 @@ export class Volumes {
     return await this.inspect(name)
   }
 
-  /** Returns the name of a container that can write to the volume now. Processes aren't checked, because a deploy kills them. */
+  /**
+   * Returns the name of a running container that can write to the volume, or undefined if there is
+   * none. Processes aren't checked, because a deploy kills them.
+   */
   async findWriter(name: string): Promise<string | undefined> {
     const [writer] = name === DATA_DIR ? [] : await listWriters(this.docker, this.sourceOf(name))
     return writer?.Name.slice(1)
   }
 
-  /** @throws if a container can write to the volume now */
+  /** Throws if a running container can write to the volume. */
   async assertNoWriter(name: string): Promise<void> {
     const writer = await this.findWriter(name)
     if (writer !== undefined)
@@ -194,7 +223,10 @@ export class Volumes {
     })
   }
 
-  /** Returns the sequence number for a volume's next snapshot. @param known the highest one that the caller has seen */
+  /**
+   * Allocates the sequence number for a volume's next snapshot.
+   * @param known the highest sequence number that the caller has seen
+   */
   async takeSequenceNumber(name: string, known = 0): Promise<number> {
     let sequence = known + 1
     await this.update(name, record => {
@@ -204,7 +236,7 @@ export class Volumes {
     return sequence
   }
 
-  /** Returns what keeps a rename from replacing a volume's directory, if anything does. */
+  /** Returns why a volume's directory can't be replaced by a rename, or undefined if it can. */
   async findObstacle({ name, exists, directory }: VolumeState): Promise<Obstacle | undefined> {
     if (exists && directory === undefined) return 'other-driver'
     const path = directory ? revealPath(directory) : this.sourceOf(name)
@@ -213,7 +245,10 @@ export class Volumes {
     return isBindMount(name) && (await this.hasUnsafeParent(path)) ? 'unsafe-parent' : undefined
   }
 
-  /** True if a container or a user other than root can change the directory above a path, where new contents would be staged. */
+  /**
+   * Returns true if a container or a user other than root can modify the parent directory of `path`.
+   * Staging new contents in such a directory would be unsafe.
+   */
   async hasUnsafeParent(path: string): Promise<boolean> {
     const parent = dirname(path)
     const mounts = (await listContainers(this.docker, {})).flatMap(({ Mounts }) => Mounts)
@@ -223,7 +258,10 @@ export class Volumes {
     return isMounted || foreignEntriesOf(`${parent}/any`).length > 0
   }
 
-  /** Returns how many bytes are missing for a copy of a volume, either next to it or among the snapshots. */
+  /**
+   * Returns how many more bytes must be free to hold a copy of the volume, either in its staging
+   * directory or among the snapshots. Returns 0 if the copy fits.
+   */
   async measureMissingRoom(
     { directory }: VolumeState,
     where: 'staging' | 'snapshots',
@@ -233,29 +271,41 @@ export class Volumes {
     return await measureMissingRoom(directory, path)
   }
 
-  /** Returns where a volume is, as text for people. */
+  /** Returns the path of a volume's directory, for display only. */
   describeLocation({ directory }: VolumeState): string | undefined {
     return directory && revealPath(directory)
   }
 
-  /** True if a bind mount of this application and one of another application have files in common. */
+  /**
+   * Returns true if two volumes are both bind mounts, and the path of one equals or contains the path
+   * of the other.
+   * @param other a volume of another application
+   */
   overlaps(name: string, other: string): boolean {
     const own = realPath(name)
     const theirs = realPath(other)
     return [name, other].every(isBindMount) && (isWithin(own, theirs) || isWithin(theirs, own))
   }
 
-  /** Deletes a volume for good. Its record stays, so the volume counts as lost even if the deletion is interrupted. */
+  /**
+   * Permanently deletes a volume. Its record is kept and marked first, so that the volume counts as
+   * lost even if the deletion is interrupted.
+   */
   async delete(name: string): Promise<void> {
     if (isBindMount(name)) throw new Error('Muster never deletes a bind mount')
     const { directory } = await this.inspect(name)
     await this.update(name, () => ({ identity: DELETED }))
-    // The processes need DATA_DIR even if they keep nothing in it.
+    // Only empty `DATA_DIR`, because the application's processes need the directory even if they store
+    // nothing in it.
     if (name === DATA_DIR) await (directory && renameOrDelete({ deleteContents: directory }))
     else await renameOrDelete({ deleteDockerVolume: this.sourceOf(name), docker: this.docker })
   }
 
-  /** @throws if the file is damaged */
+  /**
+   * Reads the records of all volumes from `records.json`. A missing file means that there are no
+   * records.
+   * @throws if the file is damaged
+   */
   readRecords(): Records {
     const path = `${this.#root}/records.json`
     try {
@@ -268,7 +318,10 @@ export class Volumes {
     }
   }
 
-  /** Writes nothing if nothing changes, so that a database also starts on a full disk. */
+  /**
+   * Applies `change` to the records and saves the result. The file isn't written if nothing changed, so
+   * that a database can start even when the disk is full.
+   */
   async updateRecords(change: (records: Records) => Records): Promise<void> {
     const before = this.readRecords()
     if (isDeepStrictEqual(change(before), before)) return
@@ -298,20 +351,27 @@ export class Volumes {
     }
     const stats = statSync(path, { bigint: true, throwIfNoEntry: false })
     if (stats === undefined) return {}
-    // An operator may replace a single mounted file with each edit, so it has no identity.
+    // A single mounted file gets a constant identity, because every edit by an operator may replace the
+    // file.
     if (!stats.isDirectory()) return { identity: { born: 'file', inode: '' } }
-    // An application may control the parent of a bind mount, and could replace it with a symlink.
+    // Remember the inode of a bind mount, because an application may control its parent directory and
+    // could replace the path with a symlink.
     const inode = isBindMount(name) ? `${stats.dev}:${stats.ino}` : ''
     return { directory: new AppDirectory(realpathSync(path), inode), identity: identityOf(stats) }
   }
 }
 
-/** Returns the path of `DATA_DIR`, for the settings of processes. Never open it: `Volumes.inspect` has the directory. */
+/**
+ * Returns the path of `DATA_DIR`, for use in the settings of an application's processes. Never open
+ * this path directly; use the `AppDirectory` from `Volumes.inspect` instead.
+ */
 export function dataDirOf(applicationDirectory: string): string {
   return `${applicationDirectory}/data`
 }
 
-/** Lists the running containers that can write to a volume, including those that Muster didn't start. */
+/**
+ * Lists the running containers that can write to a volume, including those that Muster didn't start.
+ */
 export async function listWriters(docker: DockerClient, source: string) {
   const filter = {
     status: ['running', 'paused', 'restarting'],
@@ -332,13 +392,21 @@ export function readIdentity(path: string): Identity | undefined {
   return stats && identityOf(stats)
 }
 
-/** ext4 gives a new directory the inode of the one that was just deleted, and overlayfs changes inodes at each mount. So the creation time decides, if there is one. */
+/**
+ * Returns true if two identities refer to the same directory. Creation times are compared if both are
+ * known, because inode numbers are unreliable: ext4 reuses the inode of a directory that was just
+ * deleted, and overlayfs changes inodes with every mount.
+ */
 export function isSameDirectory(recorded: Identity, found: Identity | undefined): boolean {
   if (found === undefined) return false
   const hasTimes = recorded.born !== '0' && found.born !== '0'
   return hasTimes ? recorded.born === found.born : recorded.inode === found.inode
 }
 
+/**
+ * Returns a copy of `records` in which `record` replaces the record with the same name, or is appended
+ * if there is none.
+ */
 export function withRecord(records: Records, record: VolumeRecord): Records {
   const isKnown = records.volumes.some(({ name }) => name === record.name)
   const volumes = records.volumes.map(each => (each.name === record.name ? record : each))

@@ -22,8 +22,8 @@ const MAPPING_ERRORS = [
   'strict_dynamic_mapping_exception',
 ]
 /**
- * Matches the reason of an `illegal_argument_exception` if the record is at fault. Any other reason
- * means that the index is at fault.
+ * Matches the reasons for an `illegal_argument_exception` that are caused by the record itself. Any
+ * other reason indicates a problem with the index.
  */
 const MAPPING_WORDS = /immense term|Limit of total fields|^mapper \[/
 
@@ -78,8 +78,8 @@ class ElasticsearchSink implements LogSink<LogRecord> {
   }
 
   /**
-   * Sends records. A record whose fields do not fit the index's mapping is sent again with only its time
-   * and text.
+   * Sends records. If a record's fields conflict with the index's mapping, the record is sent again
+   * with only its timestamp and message.
    */
   async #send(records: readonly LogRecord[], signal: AbortSignal): Promise<Rejected | undefined> {
     const misfits = await this.#create(records, toEcs, signal)
@@ -94,13 +94,13 @@ class ElasticsearchSink implements LogSink<LogRecord> {
   }
 
   /**
-   * Stores records in their indexes, with one bulk request. Lifecycle rules close old indexes
-   * permanently. Records for a closed index go into today's index, because they would otherwise block
-   * all later records.
-   * @param indexAtMs the time that chooses the index. Default: the time of each record
-   * @returns the records that do not fit the mapping
-   * @throws if a record is refused for another reason, such as a full disk. The HTTP status is still 200
-   *   in that case
+   * Stores records in their indexes with one bulk request. Lifecycle rules can close old indexes
+   * permanently, so records for a closed index go into today's index instead. Otherwise, they would
+   * block all later records.
+   * @param indexAtMs the time that determines the index. Defaults to the time of each record
+   * @returns the records that conflict with the mapping
+   * @throws if a record is rejected for another reason, such as a full disk. The HTTP status is still
+   *   200 in that case
    */
   async #create(
     records: readonly LogRecord[],
@@ -130,9 +130,9 @@ class ElasticsearchSink implements LogSink<LogRecord> {
   }
 
   /**
-   * Installs the index template, unless there is one already. If that is refused, it only warns, because
-   * lines can be sent without the template.
-   * @throws only if the server is unreachable or busy, or refuses the login
+   * Installs the index template unless one already exists. If the server rejects the template, this
+   * only logs a warning, because lines can be sent without it.
+   * @throws only if the server is unreachable or busy, or if authentication fails
    */
   async #installTemplate(index: string, signal: AbortSignal): Promise<void> {
     const { name, body } = indexTemplate(this.#index)
@@ -146,7 +146,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
     } catch (failure) {
       if (!(failure instanceof StatusError) || [401, 429, 502, 503, 504].includes(failure.status))
         throw failure
-      // Another host was faster, or a template of the operator has the same priority.
+      // Another host installed it first, or the operator has a template with the same priority.
       if (failure.status === 400 && failure.find(/already exists|same priority/)) return
       this.#warnOnce(
         'the index template cannot be checked or installed; logs are sent anyway. If the template is missing, install it as described in docs/reference/log-sinks.md',
@@ -172,7 +172,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
   async #hasOldTemplate(index: string, signal: AbortSignal): Promise<boolean> {
     const request = { path: '/_template', query: { filter_path: '*.index_patterns' }, signal }
     const response = await this.#target.ask(request, z.unknown()).catch((failure: unknown) => {
-      if (!hasStatus(failure, 404, 410)) throw failure // servers without the older kind
+      if (!hasStatus(failure, 404, 410)) throw failure // Some servers don't support legacy templates.
     })
     const templates = Object.values(OldTemplates.safeParse(response?.value).data ?? {})
     return templates.some(({ index_patterns }) =>
@@ -181,8 +181,8 @@ class ElasticsearchSink implements LogSink<LogRecord> {
   }
 
   /**
-   * Logs each warning only once. The agent's own log is shipped too, so a warning for each page would
-   * produce new pages for ever.
+   * Logs each warning only once. The agent's own log is shipped too, so warning about every page would
+   * keep producing new pages forever.
    */
   #warnOnce(sentence: string, problem: string): void {
     if (!this.#warnings.has(sentence)) this.#log.warn({ sink: this.name, problem }, sentence)
@@ -216,8 +216,8 @@ function isStored({ status }: Item): boolean {
 }
 
 /**
- * True if the index is closed or blocked until an operator acts. False for the block on a full disk,
- * which has the status 429 and ends by itself.
+ * Returns true if the index is closed or blocked until an operator intervenes. The block caused by a
+ * full disk doesn't count: it has status 429 and is lifted automatically.
  */
 function isClosed({ status, error }: Item): boolean {
   return error?.type === (status === 403 ? 'cluster_block_exception' : 'index_closed_exception')

@@ -32,7 +32,10 @@ function openSink({ name = 'all.json', max_bytes = 2 ** 20 } = {}) {
   return { directory, path, sink, write }
 }
 
-/** @throws if a line is no JSON */
+/**
+ * Returns the `message` field of each line in the file.
+ * @throws if a line is not valid JSON
+ */
 function messagesIn(path: string): string[] {
   const lines = readFileSync(path, 'utf8').split('\n')
   expect(lines.pop()).toBe('')

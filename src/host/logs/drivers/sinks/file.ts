@@ -1,4 +1,7 @@
-/** Appends records to a file. It opens the file for each page, so that logrotate can move it at any time. */
+/**
+ * Appends records to a file. The file is reopened for each page, so that logrotate can move it at any
+ * time.
+ */
 import { appendFile, constants, type FileHandle, open, rename } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { hasCode, makeDirectory } from '../../../../base/tools/index.ts'
@@ -9,15 +12,15 @@ import type { LogSink } from '../../sink.ts'
 
 type Settings = NonNullable<ShipSettings['file']>
 
-/** The mode of the file. The group may read, as it may read other logs. */
+/** The file's permissions. It is readable by the group, like other log files. */
 const FILE_MODE = 0o640
 const DIRECTORY_MODE = 0o750
 const { O_APPEND, O_CREAT, O_NOFOLLOW, O_NONBLOCK, O_RDWR } = constants
-/** The flags for opening the file. Without O_NONBLOCK, opening a device could block for ever. */
+/** The flags for opening the file. Without `O_NONBLOCK`, opening a device could block forever. */
 const OPEN_FLAGS = O_RDWR | O_APPEND | O_CREAT | O_NOFOLLOW | O_NONBLOCK
 /**
- * The most bytes that are read to find the start of the file's last line. Even the longest record is
- * shorter than this as JSON.
+ * The maximum number of bytes to read when looking for the start of the file's last line. Even the
+ * longest record is shorter than this when encoded as JSON.
  */
 const LINE_BYTES_MAX = 2 ** 20
 /**
@@ -26,21 +29,24 @@ const LINE_BYTES_MAX = 2 ** 20
  */
 const LINE_START_BYTES = 15
 /**
- * The paths of the standard streams, to which a container can write its access log. They are allowed
- * although they are symbolic links, because only root can change them.
+ * The paths of the standard streams, to which a container may write its access log. Unlike other
+ * symbolic links, these are allowed, because only root can change them.
  */
 const STREAMS = ['/dev/stdout', '/dev/stderr']
 const NEWLINE = 0x0a
 
-/** Writes one line of JSON for each record, for Filebeat, Logstash or Vector. */
+/**
+ * Creates a sink that writes one line of JSON for each record, for Filebeat, Logstash or Vector to pick
+ * up.
+ */
 export function jsonFileSink(settings: Settings): LogSink<LogRecord> {
   const lineOf = (record: LogRecord) => `${JSON.stringify(toEcs(record))}\n`
   return { name: settings.path, write: records => append(records.map(lineOf).join(''), settings) }
 }
 
 /**
- * Writes one line of plain text for each record: the time, then the text. The file has no size limit,
- * like the access logs of other web servers.
+ * Creates a sink that writes each record as a plain text line with a timestamp. The file has no size
+ * limit, like the access logs of other web servers.
  */
 export function textFileSink(path: string): LogSink<LogRecord> {
   const lineOf = ({ atMs, text }: LogRecord) => `${new Date(atMs).toISOString()} ${text}\n`
@@ -54,15 +60,17 @@ export function textFileSink(path: string): LogSink<LogRecord> {
 async function append(text: string, settings: Settings): Promise<void> {
   const lines = Buffer.from(text)
   if (await appendIfItFits(lines, settings)) return
-  // A shipper follows a rename. The name is not `.1`, because logrotate uses that one.
+  // Rotate by renaming, which log shippers can follow. The suffix isn't `.1`, because logrotate uses
+  // that name.
   await rename(settings.path, `${settings.path}.old`)
   await appendIfItFits(lines, { ...settings, max_bytes: Number.POSITIVE_INFINITY })
 }
 
 /**
- * Appends the lines unless the file would exceed `max_bytes`. An empty file accepts any size.
- * @returns false if the lines do not fit
- * @throws the system's error. Then none of the lines are in the file
+ * Appends the lines unless the file would exceed `max_bytes`. The limit doesn't apply if the file is
+ * empty.
+ * @returns false if the lines don't fit
+ * @throws a file system error, in which case none of the lines are left in the file
  */
 async function appendIfItFits(lines: Buffer, { path, max_bytes }: Settings): Promise<boolean> {
   const file = await openLog(path)
@@ -70,7 +78,7 @@ async function appendIfItFits(lines: Buffer, { path, max_bytes }: Settings): Pro
     const stats = await file.stat()
     if (!stats.isFile()) throw new Error(`${path} is not a regular file`)
     if (stats.nlink > 1) throw new Error(`${path} has more than one hard link; remove the extra link`)
-    // In a shared directory, another user can make the file first, and then read all logs.
+    // In a shared directory, another user could create the file first and then read all the logs.
     if (stats.uid !== process.geteuid?.() && stats.uid !== 0)
       throw new Error(
         `${path} belongs to another user; remove it, or change its owner to the agent's user`,
@@ -88,7 +96,7 @@ async function openLog(path: string): Promise<FileHandle> {
   try {
     return await open(path, OPEN_FLAGS, FILE_MODE)
   } catch (failure) {
-    // Another user could point a link at any file, and root would write into it.
+    // Symbolic links are refused, because another user could use one to make root write to any file.
     if (hasCode(failure, 'ELOOP'))
       throw new Error(`${path} is a symbolic link; use the path of the file itself`, { cause: failure })
     if (!hasCode(failure, 'ENOENT')) throw failure
@@ -98,9 +106,10 @@ async function openLog(path: string): Promise<FileHandle> {
 }
 
 /**
- * Makes the file end with a complete line. An unfinished line from a killed agent is removed, because
- * its record is sent again. Unfinished text from another program is kept, and gets a newline.
- * @returns the new size
+ * Ensures that the file ends with a complete line. A partial line left by a killed agent is removed,
+ * because its record will be sent again. A partial line from another program is kept, and a newline is
+ * added to it.
+ * @returns the file's new size
  */
 async function endWithWholeLine(file: FileHandle, size: number, lines: Buffer): Promise<number> {
   if (size === 0 || (await readEnd(file, size, 1))[0] === NEWLINE) return size
@@ -129,15 +138,16 @@ async function readEnd(file: FileHandle, size: number, bytesMax: number): Promis
 }
 
 /**
- * Appends the lines and syncs them to disk, because the caller then saves them as shipped. If the disk
- * is full and only a part was written, that part is removed.
+ * Appends the lines and syncs them to disk, because the caller marks them as shipped afterwards. If the
+ * write only partly succeeds, for example on a full disk, the written part is removed.
  */
 async function appendAll(file: FileHandle, lines: Buffer, sizeBefore: number): Promise<void> {
   try {
     await file.appendFile(lines)
     await file.datasync()
   } catch (failure) {
-    await shorten(file, sizeBefore).catch(() => undefined) // the next write removes the half line
+    // If this fails, the next write removes the partial line.
+    await shorten(file, sizeBefore).catch(() => undefined)
     throw failure
   }
 }

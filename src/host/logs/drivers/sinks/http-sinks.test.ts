@@ -1,4 +1,7 @@
-/** The sinks `elasticsearch` and `otlp` against servers that misbehave. test/slow has the real servers. */
+/**
+ * Tests the `elasticsearch` and `otlp` sinks against fake servers that misbehave. The tests against
+ * real servers are in `test/slow`.
+ */
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, type IncomingHttpHeaders } from 'node:http'

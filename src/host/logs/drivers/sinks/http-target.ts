@@ -1,6 +1,6 @@
 /**
- * The sinks `elasticsearch` and `otlp` share this HTTP client. It handles login, gzip, request size
- * limits, and `Retry-After`.
+ * The HTTP client that the `elasticsearch` and `otlp` sinks share. It handles authentication, gzip,
+ * request size limits and `Retry-After`.
  */
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
@@ -21,19 +21,20 @@ import type { ShipSettings } from '../../schema.ts'
 import type { Rejected } from '../../sink.ts'
 
 /**
- * The maximum number of records in one request. One read from a log can bring thousands of short
- * lines. Each becomes a record with extra fields, so the request would be much larger than the lines.
+ * The maximum number of records in one request. A single read from a log can return thousands of short
+ * lines, and since each line becomes a record with extra fields, the request could otherwise be far
+ * larger than the lines themselves.
  */
 const BATCH_RECORDS_MAX = 2_000
 /**
- * A record with a text up to this length is never dropped as too large. If a target answers 413 to such
- * a short record, the target's size limit is wrong. So the record is sent again.
+ * Records whose text is at most this long are never dropped for being too large. If the target responds
+ * with 413 to such a short record, its size limit must be misconfigured, so the record is retried.
  */
 const SHORT_TEXT_LENGTH = 1_024
 const RETRY_AFTER_MS_MAX = 300_000
 /**
- * The timeout of a request. Usually the shorter timeout of `copyLog`, which calls the sink, ends it
- * first.
+ * The request timeout. It is only a fallback, because `copyLog`, which calls the sink, normally aborts
+ * the request sooner.
  */
 const RESPONSE_MS_MAX = 60_000
 /** The maximum size of a response: 2 KiB for each record of a batch. */
@@ -52,7 +53,8 @@ type Settings = Partial<
 
 /**
  * Sends records in one request.
- * @returns the number of records that the target has rejected permanently, and the reason
+ * @returns how many records the target rejected permanently and why, or undefined if it accepted all of
+ *   them
  * @throws in the same cases as `LogSink.write`
  */
 type SendBatch = (records: readonly LogRecord[]) => Promise<Rejected | undefined>
@@ -92,7 +94,10 @@ export class HttpTarget {
     return rejected
   }
 
-  /** Sends a text with gzip. */
+  /**
+   * Sends `text` as the gzip-compressed body of a POST request, and validates the response against
+   * `schema`.
+   */
   async post<T>(request: HttpRequest, type: string, text: string, schema: z.ZodType<T>) {
     const body = await compress(text, { level: 1 })
     const headers = { 'content-type': type, 'content-encoding': 'gzip' }
@@ -100,8 +105,8 @@ export class HttpTarget {
   }
 
   /**
-   * Sends a request. During a pause that the target has asked for with `Retry-After`, it sends nothing,
-   * and throws the earlier error again.
+   * Sends a request and validates the response against `schema`. While the target's `Retry-After` delay
+   * is in effect, nothing is sent and the earlier error is thrown again.
    */
   async ask<T>(request: HttpRequest, schema: z.ZodType<T>) {
     if (this.#pause !== undefined && this.#clock.nowMs() < this.#pause.untilMs)
@@ -124,7 +129,7 @@ export class HttpTarget {
   }
 
   /**
-   * Writes a batch. If the target answers 413 (too large), splits the batch and writes each half
+   * Writes a batch. If the target responds with 413 (too large), splits the batch and writes each half
    * separately.
    */
   async #writeBatch(records: readonly LogRecord[], send: SendBatch): Promise<void> {
@@ -147,7 +152,11 @@ export class HttpTarget {
     this.#rejected = { count: rejected.count + (this.#rejected?.count ?? 0), reason: rejected.reason }
   }
 
-  /** Returns the pause in `Retry-After`. The header has seconds or a date. A date is compared with the target's own clock. */
+  /**
+   * Returns the delay that the `Retry-After` header requests, capped at `RETRY_AFTER_MS_MAX`. The
+   * header contains either seconds or a date. A date is compared with the target's own clock, taken
+   * from the `Date` header.
+   */
   #retryAfterMs({ headers }: StatusError): number {
     const { 'retry-after': after = '', date = '' } = headers
     const ms = /^\d+$/.test(after)
@@ -177,7 +186,7 @@ async function loginHeader(settings: Settings): Promise<Record<string, string>> 
   if (login !== undefined)
     return { authorization: `Basic ${base64(`${login.user}:${login.password}`)}` }
   const key = await readToken(settings.api_key_file)
-  // Kibana shows a key as `id:key`, or encoded.
+  // Kibana shows an API key either as `id:key` or already encoded in base64.
   if (key !== undefined) return { authorization: `ApiKey ${key.includes(':') ? base64(key) : key}` }
   const token = await readToken(settings.token_file)
   if (token === undefined) return {}

@@ -1,4 +1,7 @@
-/** Sends records to a receiver of OpenTelemetry, by OTLP over HTTP with JSON. A record can arrive twice. */
+/**
+ * Sends records to an OpenTelemetry receiver, using OTLP over HTTP with JSON encoding. A record may be
+ * delivered twice.
+ */
 import * as z from 'zod'
 import { type Deps, quoteLine } from '../../../../base/tools/index.ts'
 import { toOtlp } from '../../otlp.ts'
@@ -43,7 +46,8 @@ export function otlpSink(
   ): Promise<Rejected | undefined> {
     const [request, body] = [{ path: PATH, signal }, JSON.stringify(toOtlp(records))]
     const { value, status, headers } = await target.post(request, 'application/json', body, Response)
-    // Some web servers answer each unknown path with an empty 200. Loki answers 204.
+    // Some web servers respond to every unknown path with an empty 200. Loki's empty response is a 204,
+    // so it passes this check.
     if (value === undefined && status === 200 && !/json|protobuf/.test(headers['content-type'] ?? ''))
       throw new Error(`${url}${PATH} returned 200, but not a valid OTLP response`)
     return rejectedIn(value, records.length)
@@ -61,7 +65,8 @@ export function otlpSink(
       return await post(records, signal)
     } catch (failure) {
       if (!hasStatus(failure, 400)) throw failure
-      // A port that wants TLS or protobuf also answers 400, but then it does so without records, too.
+      // A port that expects TLS or protobuf also responds with 400. To rule that out, send an empty
+      // request, which such a port rejects too.
       await post([], signal).catch((second: unknown) => {
         if (!hasStatus(second, 422)) throw second // Loki's response to an empty request
       })

@@ -116,7 +116,10 @@ test('RELP works over TLS, and a server with an unknown certificate gets nothing
   expect(await untilLast(rsyslog)).toHaveLength(1)
 })
 
-/** The wait for a refusal ends only by the refusal, also on a busy machine. */
+/**
+ * A clock on which every timeout lasts a minute, so that the sink keeps waiting for the server's
+ * refusal even on a busy machine.
+ */
 const longTimeouts: Clock = { ...systemClock, after: (_, run) => systemClock.after(60_000, run) }
 
 test('by TLS, a page fails if the server refuses the client after the handshake', async () => {

@@ -1,7 +1,6 @@
 /**
- * The sink `syslog` of the setting `log.ship`. It sends messages in the format of RFC 5424. It uses
- * either the protocol RELP, or plain syslog with a length before each message (octet counting, RFC
- * 6587).
+ * Implements the `log.ship.syslog` sink. It sends RFC 5424 messages, either over RELP or as plain
+ * syslog with a length prefix on each message (octet counting, RFC 6587).
  */
 import { connect, isIP, type Socket } from 'node:net'
 import {
@@ -23,13 +22,16 @@ import { parseSyslogUrl, type SyslogServer } from '../../syslog-url.ts'
 type Settings = NonNullable<ShipSettings['syslog']>
 
 /**
- * The wait after the first write on a new connection, to see whether the server closes it. Syslog over
- * plain TCP has no confirmation. Some servers accept a connection and close it at once, such as a proxy
- * without a backend, or a TLS 1.3 server that refuses the client certificate. Without this wait, each
- * page would be lost unnoticed.
+ * How long to wait after the first write on a new connection, to see whether the server closes it.
+ * Syslog over plain TCP has no acknowledgments, and some servers accept a connection only to close it
+ * immediately, such as a proxy without a backend or a TLS 1.3 server that rejects the client
+ * certificate. Without this wait, every page would be lost silently.
  */
 const REFUSAL_MS = 250
-/** The pause before a TCP keepalive probe. Firewalls forget a connection that is silent for some minutes. */
+/**
+ * The idle time before a TCP keepalive probe is sent. Probes are needed because firewalls drop
+ * connections that are idle for a few minutes.
+ */
 const KEEPALIVE_MS = 30_000
 const BATCH_RECORDS_MAX = 500
 const CLOSE_MS = 1_000
@@ -95,13 +97,13 @@ async function prepareConnect(
   }
 }
 
-/** One connection to the server. After its first failure, it is not used again. */
+/** A single connection to the syslog server. It isn't reused after a failure. */
 class Connection {
   readonly #socket: Socket
   readonly #server: SyslogServer
   readonly #clock: Clock
   readonly #relp: RelpSession | undefined
-  /** Settles when the step that `send` waits for is done, or has failed. */
+  /** Settles when the I/O operation that `send` is waiting for completes or fails. */
   #step = deferred()
   #failure: Error | undefined
   #isNew = true
@@ -111,7 +113,7 @@ class Connection {
     this.#server = server
     this.#clock = clock
     this.#relp = server.usesRelp ? new RelpSession() : undefined
-    this.#step.promise.catch(() => undefined) // nobody may wait for it yet
+    this.#step.promise.catch(() => undefined) // Avoid an unhandled rejection while nothing awaits this promise.
     this.#socket.on('error', failure => this.#fail(networkProblem(failure)))
     this.#socket.on('end', () => this.#fail('closed the connection'))
     this.#socket.on('data', (bytes: Buffer) => this.#receive(bytes))
@@ -135,7 +137,7 @@ class Connection {
     }
   }
 
-  /** Closes the session cleanly, because rsyslog logs an error if the connection is just dropped. */
+  /** Closes the session cleanly, because rsyslog logs an error if the connection is simply dropped. */
   close(): void {
     if (this.#failure !== undefined) return
     this.#failure = new Error('the connection is closed')
@@ -193,8 +195,8 @@ class Connection {
   }
 
   /**
-   * Fails the current step, and destroys the socket.
-   * @param problem the error text that follows `host:port`, such as "has closed the connection"
+   * Rejects the pending I/O operation and destroys the socket.
+   * @param problem the error text that follows `host:port`, such as "closed the connection"
    */
   #fail(problem: string): void {
     const { host, port } = this.#server

@@ -4,22 +4,25 @@ import type { LogLine, LogSink } from '../../sink.ts'
 import { piecesOf, priorityOf } from '../../syslog-message.ts'
 
 interface SyslogOptions {
-  /** The number of the facility, 0 to 23. */
+  /** The syslog facility, as a number from 0 to 23. */
   readonly facility: number
-  /** The name of the program in each message. */
+  /** The program name that appears in each message. */
   readonly tag: string
-  /** The pid is shown after the tag. */
+  /** The process ID to show after the tag. */
   readonly pid?: number
 }
 
 /**
- * The maximum length of one message's text. Longer lines are split here. `logger` would also split them,
- * but it would parse a priority at the start of each piece. An application could then inject `<0>`,
- * which syslog shows on all terminals.
+ * The maximum length of one message's text. Muster splits longer lines itself, because if `logger`
+ * split them, it would parse a priority at the start of each piece. An application could then inject
+ * `<0>`, which syslog broadcasts to all terminals.
  */
 const TEXT_BYTES_MAX = 4_096
 
-/** Sends lines to the host's syslog. Uses the command `logger` (util-linux), because Node has no unix datagram sockets. */
+/**
+ * Creates a sink that sends lines to the host's syslog. It runs the `logger` command from util-linux,
+ * because Node doesn't support Unix datagram sockets.
+ */
 export function syslogSink({ facility, tag, pid }: SyslogOptions): LogSink {
   const sender = pid === undefined ? ['--tag', tag] : ['--tag', tag, `--id=${pid}`]
   const argv = ['--prio-prefix', ...sender, '--size', String(2 * TEXT_BYTES_MAX), '--socket-errors=on']
@@ -34,7 +37,7 @@ export function syslogSink({ facility, tag, pid }: SyslogOptions): LogSink {
 }
 
 async function runLogger(argv: readonly string[], input: string, signal: AbortSignal): Promise<void> {
-  // With `detached`, Ctrl-C does not end `logger`.
+  // `detached` keeps Ctrl-C from killing `logger`.
   const logger: ChildProcess = spawn('logger', argv, {
     stdio: ['pipe', 'ignore', 'pipe'],
     detached: true,
@@ -42,11 +45,11 @@ async function runLogger(argv: readonly string[], input: string, signal: AbortSi
     killSignal: 'SIGKILL',
   })
   let problem = ''
-  // Without a free file descriptor, there are no pipes.
+  // The pipes are missing if the agent has run out of file descriptors.
   logger.stderr?.on('data', (text: Buffer) => {
     problem = text.toString().slice(0, 200).trim()
   })
-  logger.stdin?.on('error', () => undefined).end(input) // its exit status tells about errors
+  logger.stdin?.on('error', () => undefined).end(input) // Errors are detected through the exit status instead.
   const [status, killedBy] = await once(logger, 'close').catch((failure: unknown) => {
     throw signal.aborted ? signal.reason : failure
   })

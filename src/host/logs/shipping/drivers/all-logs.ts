@@ -20,16 +20,19 @@ import type { LogFiles } from './log-files.ts'
 const PAGE_BYTES = 256 * 1024
 const PART_BYTES_MIN = 8 * 1024
 /**
- * The pause before the event log is read again, after a read has not found the expected records. Each
- * read is costly, because it loads a whole segment.
+ * The delay before the event log is read again after a read didn't find the expected records. Reads are
+ * expensive, because each one loads a whole segment.
  */
 const HISTORY_RETRY_MS = 5_000
 const CANNOT_READ =
   'cannot read a log, so it is not shipped; trying again. The other logs are still being shipped'
 
-/** Joins the logs that pass the filter of one sink into one source. Logs that have a backlog get equal parts of each page. */
+/**
+ * Combines all the logs that one sink receives into a single source. Each page is shared equally among
+ * the logs that have a backlog.
+ */
 export class AllLogs implements LogSource<LogRecord> {
-  /** True when the services have ended, so no more lines will come. */
+  /** True once the services have exited, so that no more lines will be written. */
   isComplete = false
   readonly #files: LogFiles
   readonly #host: HostLogs
@@ -39,15 +42,18 @@ export class AllLogs implements LogSource<LogRecord> {
   #read: Positions | undefined
   #reportedLostBytes = 0
   #gapsWithoutSize = 0
-  /** The number of logs that had more lines than fitted into the last page. At least 1. */
+  /** The number of logs that had more lines than the last page could hold. It is at least 1. */
   #busyCount = 1
   #turn = 0
   #historyTried = { lastIndex: -1, atMs: 0 }
-  /** The last part of the history that was read. */
+  /** The part of the event log that was read for the last page. */
   #history: PagePart | undefined
   readonly #unreadable = new Set<string>()
   readonly #shares = new Map<string, TimeShare>()
-  /** The change time at which each log was read to its end. To open 100 quiet logs in each pass took 10 % of a core. */
+  /**
+   * The ctime that each log had when it was last read to its end. It allows unchanged logs to be
+   * skipped, because opening 100 idle logs in every pass used 10% of a CPU core.
+   */
   readonly #readAtMs = new Map<string, number>()
 
   constructor(files: LogFiles, host: HostLogs, deps: Deps, filter: Pick<SinkSpec, 'onlyLog'> = {}) {
@@ -67,20 +73,23 @@ export class AllLogs implements LogSource<LogRecord> {
     const parts = new Map(history === undefined ? [] : [[HISTORY, history]])
     const shareBytes = PAGE_BYTES / this.#busyCount
     const wallMs = this.isComplete ? undefined : this.#deps.clock.wallMs()
-    const first = this.#turn++ % Math.max(1, names.length) // if the page gets full, another log is the first next time
+    // Rotate the starting log, so that a full page doesn't always cut off the same logs.
+    const first = this.#turn++ % Math.max(1, names.length)
     let bytes = 0
     for (const log of [...names.slice(first), ...names.slice(0, first)]) {
       const file = this.#files.stat(log)
       const share = this.#shareOf(log)
       if (this.#isRead(log, file, before) || (share.pauseMs > 0 && !this.isComplete)) continue
-      // A quiet log gets a small part also in a full page, so it never waits for a busy one.
+      // Every log gets a minimum share even if the page is full, so that a quiet log never waits for a
+      // busy one.
       const roomBytes = Math.max(PART_BYTES_MIN, Math.min(shareBytes, PAGE_BYTES - bytes))
       const query = { after: before.get(log), bytesMax: bytes < 2 * PAGE_BYTES ? roomBytes : 0, wallMs }
       const read = () =>
         this.#use(log, reader =>
           readPart(reader, new Records(this.#host, log, reader.generation), query),
         )
-      const part = log === ACCESS_LOG ? read() : share.spend(read) // the access log serves all applications
+      // The access log isn't throttled, because it serves all applications.
+      const part = log === ACCESS_LOG ? read() : share.spend(read)
       if (file !== undefined && part?.next.offset === file.size) this.#readAtMs.set(log, file.ctimeMs)
       if (part !== undefined) parts.set(log, part)
       bytes += part?.bytes ?? 0
@@ -106,7 +115,7 @@ export class AllLogs implements LogSource<LogRecord> {
   }
 
   /**
-   * Measures how far the sink is behind, and how much it has lost.
+   * Measures how far behind the sink is, and how much data was lost before it could be shipped.
    * @param confirmed the positions that the sink has confirmed
    */
   backlog(
@@ -150,7 +159,10 @@ export class AllLogs implements LogSource<LogRecord> {
     return this.#files.names().filter(log => takesLog(this.#filter, log))
   }
 
-  /** Measures the backlog of the history. The bytes are an estimate, because the event log knows only the sizes of whole segments. */
+  /**
+   * Measures how much of the event log is waiting to be shipped. The byte count is an estimate, because
+   * the event log only knows the sizes of whole segments.
+   */
   #historyBacklog(confirmed: Position | undefined, wallMs: number) {
     if (this.#history === undefined) return { bytes: 0, ms: 0 }
     const { records, next, bytes, more } = this.#history

@@ -20,7 +20,7 @@ const OWN_LOG_BYTES_MAX = 4 * 2 ** 20
 
 /** Finds the logs in the state directory. */
 export class LogFiles {
-  /** The directory with the positions and the agent's own log. */
+  /** The directory that holds the sinks' saved positions and the agent's own log. */
   readonly directory: string
   readonly #stateDir: string
 
@@ -33,7 +33,7 @@ export class LogFiles {
     try {
       return [...logNames(join(this.#stateDir, 'services')), AGENT_LOG]
     } catch (failure) {
-      if (hasCode(failure, 'ENOENT')) return [AGENT_LOG] // the first start
+      if (hasCode(failure, 'ENOENT')) return [AGENT_LOG] // The directory doesn't exist yet on the first start.
       throw failure
     }
   }
@@ -46,7 +46,10 @@ export class LogFiles {
     return basename(path, '.log')
   }
 
-  /** Returns undefined after an error, which `read` reports. */
+  /**
+   * Returns a log's size and change time, or undefined on any error. The error is left for `read` to
+   * report.
+   */
   stat(log: string): { readonly size: number; readonly ctimeMs: number } | undefined {
     try {
       return statSync(this.pathOf(log))
@@ -57,8 +60,8 @@ export class LogFiles {
 
   /**
    * Opens a log, calls `use` with its reader, and closes the log again.
-   * @returns the result of `use`. Undefined if the log was just deleted, or has no recorded times yet
-   * @throws the system's error
+   * @returns the result of `use`, or undefined if the log was just deleted or has no timestamps yet
+   * @throws any other file system error
    */
   read<T>(log: string, use: (reader: LogReader) => T): T | undefined {
     try {
@@ -89,13 +92,16 @@ export class LogFiles {
   }
 }
 
-/** Writes the agent's own log into a file, so that it is shipped as the log of a service is. */
+/** Writes the agent's own log to a file, so that it can be shipped like a service's log. */
 export class OwnLogFile implements Disposable {
   readonly #fd: number
   readonly #tail: LogTail
   readonly #stopListening: (() => void) | undefined
 
-  /** @throws the system's error */
+  /**
+   * Opens the file and starts copying the agent's log lines to it.
+   * @throws a file system error if the file can't be opened
+   */
   constructor(files: LogFiles, { clock, log }: Deps & { readonly log: OwnLog }, keptLines: KeptLines) {
     const path = files.pathOf(AGENT_LOG)
     mkdirSync(files.directory, { recursive: true, mode: 0o700 })
@@ -105,12 +111,13 @@ export class OwnLogFile implements Disposable {
       try {
         writeSync(this.#fd, formatOwnLine(line))
       } catch {
-        // The disk is full. A warning would come here again, and standard error has the line.
+        // The disk is full. Don't log a warning, because it would end up here again. The line is still
+        // on standard error.
       }
     })
   }
 
-  /** Lets readers see the newest lines now. */
+  /** Makes the newest lines visible to readers immediately. */
   flush(): void {
     this.#tail.finish()
   }

@@ -38,7 +38,10 @@ interface Shipped {
   readonly muster?: { readonly lost_bytes: number }
 }
 
-/** A state directory with real logs and a real event log. Its sink is a file. */
+/**
+ * Creates a state directory with real service logs and a real event log, which are shipped to a file
+ * sink.
+ */
 async function openHost() {
   const directory = mkdtempSync(join(tmpdir(), 'muster-shipping-'))
   const [services, sinkPath] = [join(directory, 'services'), join(directory, 'all.json')]
@@ -82,7 +85,10 @@ async function openHost() {
     texts: () => shipped().map(({ message }) => message),
     source: (wallMs = Date.now) =>
       new AllLogs(new LogFiles(directory), logs, { ...deps, clock: { ...systemClock, wallMs } }),
-    /** Starts the next agent. Its sink gets nothing before `shipAll`. */
+    /**
+     * Simulates starting or restarting the agent. Nothing is shipped to the sink until `shipAll` is
+     * called.
+     */
     async startAgent(ship_max_bytes = 2 ** 28, sinks: Partial<ShippingSettings> = {}) {
       closeTails()
       await shipper?.stop()
@@ -95,7 +101,8 @@ async function openHost() {
       await shipper?.stop(LAST_LINES)
     },
     write(log: string, output: string | Buffer, atMs?: number) {
-      // With `onLine`, space is reserved in the background, which changes the time of the file.
+      // Pass `onLine` only if an agent was started. It makes the tail reserve disk space in the
+      // background, which changes the file's modification time.
       const onLine = shipper && (() => undefined)
       const [maxBytes, keptLines] = [shipper ? LOG_BYTES_MAX : 2 ** 26, shipper?.keptLines]
       const tail = tails.get(log) ?? new LogTail(pathOf(log), maxBytes, { ...deps, keptLines }, onLine)
@@ -107,7 +114,7 @@ async function openHost() {
   }
 }
 
-/** Each line has 100 bytes with its newline. */
+/** Returns `count` numbered lines. Each line is 100 bytes long once its newline is added. */
 const numbered = (from: number, count: number) =>
   Array.from({ length: count }, (_, index) => `line ${from + index} `.padEnd(99, 'x'))
 const outputOf = (lines: readonly string[]) => `${lines.join('\n')}\n`
@@ -216,7 +223,7 @@ test('a stack trace that comes in parts is one record, and the next agent makes 
   wallMs += 3_000
   const second = await source.read(first.next)
   host.write('web', '    at late (cart.js:3:4)\n', wallMs)
-  wallMs -= 3_600_000 // a clock that is set back holds no line back
+  wallMs -= 3_600_000 // Setting the clock back must not delay any line.
   const lines = [...first.lines, ...second.lines, ...(await source.read(second.next)).lines]
   expect(lines.map(({ text }) => text)).toEqual([
     'up',

@@ -13,7 +13,10 @@ const NO_OWN_LOG =
 const LINES_LEFT =
   'some log lines were not shipped. They remain in state_dir, and the next agent that uses this directory will send them'
 
-/** Ships the logs of this host. Each sink has a loop of its own, so a slow one does not delay the others. */
+/**
+ * Ships this host's logs to the configured sinks. Each sink runs in its own loop, so that a slow sink
+ * doesn't delay the others.
+ */
 export class Shipper {
   readonly #files: LogFiles
   readonly #deps: Deps & { readonly log: OwnLog }
@@ -45,13 +48,13 @@ export class Shipper {
     }
   }
 
-  /** Adds, changes and removes sinks. */
+  /** Adds, updates and removes sinks to match `settings`. */
   configure(settings: ShippingSettings): Promise<void> {
     this.#settings = settings
     return this.#changes.run(() => this.#update())
   }
 
-  /** Begins to send. */
+  /** Starts sending logs to the configured sinks. */
   start(host: HostLogs): Promise<void> {
     this.#host = host
     return this.#changes.run(() => this.#update())
@@ -64,7 +67,7 @@ export class Shipper {
   /**
    * Stops shipping.
    * @param lastLines the time limit for sending the remaining lines. Omit it if the services keep
-   *   running. The next agent then sends those lines
+   *   running, so that the next agent sends those lines instead
    */
   stop(lastLines?: LastLines): Promise<void> {
     this.#isEnded = true
@@ -103,7 +106,8 @@ export class Shipper {
   async #remove(name: string): Promise<void> {
     await this.#copies.get(name)?.stop()
     this.#copies.delete(name)
-    if (this.#host === undefined) return // the settings can still change during the agent's start
+    // Keep the saved position, because the settings can still change while the agent starts.
+    if (this.#host === undefined) return
     await rm(positionPath(this.#files, name), { force: true }).catch(() => undefined)
   }
 

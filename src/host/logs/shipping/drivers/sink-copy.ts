@@ -13,14 +13,14 @@ import { readPosition, savePosition } from './position-file.ts'
 
 const WRITE_MS_MAX = 30_000
 /**
- * The time that a stopping copy gets to finish sending its current page. Without this time, the page
- * would be sent twice. A copy stops when the sink's settings change, or at a handover.
+ * How long a `SinkCopy` that is being stopped may take to finish sending its current page, which would
+ * otherwise be sent twice. This happens when the sink's settings change, and during a handover.
  */
 const PAGE_MS = 250
 const CANNOT_SAVE =
   'cannot save the log shipping position; shipping continues, but some lines will be sent again after the agent restarts'
 
-/** The time limit for shipping the remaining lines after the services have ended. */
+/** The time limit for shipping the remaining lines after the services have exited. */
 export interface LastLines {
   readonly msMax: number
   /** Shortens the time limit: shipping ends at most `PAGE_MS` after this signal aborts. */
@@ -59,11 +59,14 @@ export class SinkCopy {
     return takesLog(this.#sink, log)
   }
 
-  /** Reads the saved positions. For a new sink, it saves the place in each log at which the sink begins. */
+  /**
+   * Reads the saved positions. If the sink is new and has none, saves its starting position in each log
+   * instead.
+   */
   async load(): Promise<void> {
     const saved = await readPosition(positionPath(this.#files, this.#sink.name))
     if (saved) return void (this.positions = parsePositions(saved))
-    await makeDirectory(this.#files.directory, 0o700).catch(() => undefined) // `#save` reports it
+    await makeDirectory(this.#files.directory, 0o700).catch(() => undefined) // `#save` reports the error.
     const first = this.#files
       .names()
       .filter(log => this.takes(log))
@@ -75,13 +78,16 @@ export class SinkCopy {
           }))
           return position === undefined ? [] : [[log, position] as const]
         } catch {
-          return [] // `AllLogs` reports it
+          return [] // `AllLogs` reports the error.
         }
       })
     await this.#save(formatPositions(new Map(first)))
   }
 
-  /** Starts sending. If the sink already runs with other settings, it is replaced. */
+  /**
+   * Starts sending. If the sink is already running with different settings, it is restarted with the
+   * new ones.
+   */
   async start(spec: SinkSpec, host: HostLogs): Promise<void> {
     const settings = JSON.stringify(spec.settings)
     if (this.#run?.settings === settings) return
@@ -126,7 +132,7 @@ export class SinkCopy {
     for (const timer of timers) timer.cancel()
   }
 
-  /** Returns undefined before the start. */
+  /** Returns the sink's status, or undefined if `start` hasn't run yet. */
   status(): SinkStatus | undefined {
     if (this.#run === undefined || this.#source === undefined) return undefined
     const { sink, health } = this.#run
@@ -140,7 +146,9 @@ export class SinkCopy {
     return { ...status, failure: { problem: `the log ${log} cannot be read`, forMs } }
   }
 
-  /** Saves the position. Never rejects, so that a full disk does not cause repeated or delayed lines. */
+  /**
+   * Saves the position. Never rejects, so that a full disk does not cause repeated or delayed lines.
+   */
   async #save(position: string): Promise<void> {
     try {
       await savePosition(positionPath(this.#files, this.#sink.name), position)
@@ -149,7 +157,7 @@ export class SinkCopy {
       if (this.#canSave) this.#deps.log.warn({ reason: messageOf(failure) }, CANNOT_SAVE)
       this.#canSave = false
     }
-    this.positions = parsePositions(position) // only now may the lines be deleted
+    this.positions = parsePositions(position) // Set last, because this allows the shipped lines to be deleted.
   }
 }
 

@@ -6,8 +6,9 @@ import { hasSlices, sliceOf } from '../process/slices.ts'
 const Info = z.object({ CgroupDriver: z.string().optional() })
 
 /**
- * Returns the slice for a container of an application. Undefined if the engine makes its cgroups without systemd,
- * as Docker does with version 1.
+ * Returns the systemd slice to use as the cgroup parent of an application's container. Returns
+ * undefined if the service isn't an application's container, or if Docker doesn't manage cgroups
+ * through systemd, as is the case with cgroups v1.
  * @throws EngineError, EngineUnreachableError
  */
 export async function cgroupParentOf(

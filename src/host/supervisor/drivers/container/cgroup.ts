@@ -1,15 +1,15 @@
 import { type FSWatcher, readFileSync, watch } from 'node:fs'
 
 /**
- * Calls `onDeath` when the last process in a container's cgroup has ended. That is 70 ms before the
- * engine reports the end. Does nothing if the agent cannot see the cgroup.
- * @returns a function that ends the watch
+ * Calls `onDeath` when the last process in a container's cgroup exits, which is about 70 ms before
+ * Docker reports the exit. Does nothing if the agent can't see the cgroup.
+ * @returns a function that stops watching
  */
 export function watchCgroup(pid: number, onDeath: () => void): () => void {
   let watcher: FSWatcher | undefined
   try {
     const [, path] = /^0::(\/.+)$/m.exec(cgroupOf(pid)) ?? []
-    // With version 1 of cgroups, the tree of version 2 is beside it.
+    // On hosts that use cgroups v1, the v2 hierarchy is mounted under `unified`.
     const file = ['/sys/fs/cgroup', '/sys/fs/cgroup/unified']
       .map(root => `${root}${path}/cgroup.events`)
       .find(canRead)
@@ -23,12 +23,12 @@ export function watchCgroup(pid: number, onDeath: () => void): () => void {
     watcher.on('error', () => watcher?.close())
     check()
   } catch {
-    // The container has ended, or the limit for inotify is reached. The engine still tells its end.
+    // Either the container has exited or the inotify limit was reached. Docker still reports the exit.
   }
   return () => watcher?.close()
 }
 
-/** Returns the cgroups of a process, one in each line. Empty if there is no such process. */
+/** Returns the cgroups of a process, one per line, or an empty string if there is no such process. */
 export function cgroupOf(pid: number): string {
   try {
     return readFileSync(`/proc/${pid}/cgroup`, 'utf8')
@@ -41,7 +41,7 @@ function isPopulated(file: string): boolean {
   try {
     return /^populated 1$/m.test(readFileSync(file, 'utf8'))
   } catch {
-    return false // the engine has deleted the cgroup
+    return false // Docker has deleted the cgroup.
   }
 }
 

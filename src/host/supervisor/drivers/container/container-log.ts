@@ -14,13 +14,13 @@ const TOO_FAST =
   'a container is logging faster than the agent can copy its output; lines that Docker deletes before they are copied will be missing from its log'
 
 /**
- * Appends the output of a container to the service's log, where `LogTail` reads it. After a restart of the
- * agent or the engine, continues after the last line that is there.
+ * Appends a container's output to the service's log, where `LogTail` reads it. After a restart of the
+ * agent or of Docker, copying resumes after the last line that was appended.
  */
 export class ContainerLog {
   readonly #engine: DockerClient
   readonly #path: string
-  /** The path of the file that stores the engine's timestamp of the last appended line. */
+  /** The path of the file that stores Docker's timestamp of the last appended line. */
   readonly #timePath: string
   readonly #clock: Clock
   readonly #log: Log
@@ -41,15 +41,18 @@ export class ContainerLog {
     this.#share = new TimeShare(clock)
   }
 
-  /** Begins a run. A container that starts again still has the lines of its earlier runs. */
+  /**
+   * Resets the saved timestamp before a container starts. If `isRestart` is true, copying starts at the
+   * current time, because Docker still has the output of the container's earlier runs.
+   */
   begin(isRestart = false): void {
     const time = isRestart ? new Date(this.#clock.wallMs()).toISOString() : ''
     writeFileSync(this.#timePath, time, { mode: 0o600 })
   }
 
   /**
-   * Copies the container's output until the container or the engine ends. Lines that cannot be written
-   * are dropped, as they are for a process. Otherwise the agent would not notice the container's end
+   * Copies the container's output until the container or Docker exits. As with a process, lines that
+   * can't be written are dropped, because the agent would otherwise not notice the container's exit
    * while the disk is full.
    * @throws EngineError, EngineUnreachableError
    */
@@ -61,7 +64,7 @@ export class ContainerLog {
     const decoder = new LogDecoder()
     let hasWarned = false
     for await (const chunk of response as AsyncIterable<Buffer>) {
-      // The engine also sends lines that are there already.
+      // Docker also resends lines that were already copied, so filter them out by timestamp.
       this.#share.spend(() => this.#append(decoder.push(chunk).filter(({ at }) => at > last)))
       const { pauseMs } = this.#share
       if (pauseMs === 0) continue
@@ -96,8 +99,8 @@ export class ContainerLog {
 }
 
 /**
- * Converts a line's timestamp to the parameter `since`, in whole Unix seconds. Podman does not accept
- * fractions of a second.
+ * Converts a line's timestamp to whole Unix seconds for the `since` parameter, because Podman doesn't
+ * accept fractions of a second.
  */
 function sinceOf(time: string): number | undefined {
   return time === '' ? undefined : Math.floor(Date.parse(time) / 1000)

@@ -57,17 +57,17 @@ import { dataInVolumes, searchLayer } from './written-files.ts'
  */
 const NO_PROCESS: ProcessIdentity = { pid: 2, startTime: '', bootId: '' }
 
-/** After an error of the engine, the next try follows after this time. */
+/** The delay before retrying after an error from Docker. */
 const RETRY_MS = 500
 /**
- * The wait after a container's output has ended. The engine needs some milliseconds until it has the
- * exit status.
+ * How long to wait after a container's output ends, because Docker needs a few milliseconds to record
+ * the exit status.
  */
 const END_MS = 20
-/** The timeout of a kill. The engine answers when the container has ended. */
+/** The timeout of a kill request. Docker only responds once the container has exited. */
 const KILL_MS_MAX = 10_000
 const HEALTH_PAUSE_MS = 1_000
-/** The engine's default for `healthcheck.timeout`. */
+/** Docker's default for `healthcheck.timeout`. */
 const HEALTH_MS_MAX = 30_000
 
 interface ContainerHost {
@@ -77,8 +77,8 @@ interface ContainerHost {
 }
 
 /**
- * Runs one service as a container. The next agent finds the container by its record, or else by its
- * labels. The engine never restarts it by itself.
+ * Runs one service as a container. After a restart, the agent finds the container through its process
+ * record, or failing that, through its labels. Docker never restarts the container by itself.
  */
 export class ContainerRuntime implements Runtime {
   readonly #spec: ServiceSpec
@@ -95,9 +95,12 @@ export class ContainerRuntime implements Runtime {
   readonly #released = new AbortController()
   #record: ProcessRecord | undefined
   #id: string | undefined
-  /** The container whose files the next start gets. */
+  /** The stopped container whose files the next start reuses. */
   #former: InspectedContainer | undefined
-  /** True from a start of the former container until it is ready. An old pid file or a deleted network can keep it from that. */
+  /**
+   * True from the moment the previous container is restarted until it becomes ready. A stale pid file
+   * or a deleted network can prevent it from becoming ready.
+   */
   #hasRestartFailed = false
   /** Resolves when the containers of earlier runs have been removed. */
   #cleaning: Promise<void> = Promise.resolve()
@@ -138,13 +141,15 @@ export class ContainerRuntime implements Runtime {
     await this.#cleaning
     const containers = this.#containers
     let all = await containers.list(spec)
-    // Somebody else has started it, or the engine was away when it should end.
+    // A container is still running if someone else started it, or if Docker was unavailable when it
+    // should have been stopped.
     for (const { Id } of all.filter(each => each.State.Running && containers.isOwn(each))) {
       await this.#engine.tell('POST', `/containers/${Id}/stop`)
       all = await containers.list(spec)
     }
     let former = containers.formerOf(spec, all)
-    // After a crash or a boot, a registry that refuses must not keep the service down.
+    // Don't pull just to restart a container after a crash or a reboot, so that a failing registry
+    // can't keep the service down.
     if (former === undefined || hasNewConfig || this.#hasRestartFailed) {
       const image = await this.#pull(spec, hasNewConfig, signal)
       if (hasNewConfig && former?.Image !== image) former = undefined
@@ -163,7 +168,7 @@ export class ContainerRuntime implements Runtime {
       const tagged = await readImageId(this.#engine, given.image ?? '')
       const id = await this.#chooseImage(given, this.#former?.Image ?? tagged)
       if (this.#former?.Image !== id) this.#former = undefined
-      // The tag can have moved on to a newer image.
+      // The tag may now point to a newer image. If so, refer to the chosen image by its ID.
       const spec = id === tagged ? given : { ...given, image: id }
       const instance = await this.#guard.start(this.#volumeUserOf(given), () =>
         this.#engine.starts.run(() => this.#start(spec, record, signal)),
@@ -207,7 +212,7 @@ export class ContainerRuntime implements Runtime {
     const { clock } = this.#deps
     const { healthcheck } = this.#spec
     if (this.#id === undefined || healthcheck === undefined) return 'the container is not running'
-    if (this.#record?.ready === true) return undefined // an earlier agent has seen the check pass
+    if (this.#record?.ready === true) return undefined // The previous agent already saw the check pass.
     if (this.#health !== undefined && clock.nowMs() < this.#health.untilMs) return this.#health.problem
     const { test, timeout = HEALTH_MS_MAX } = healthcheck
     const problem = await this.#runTest(this.#id, healthTestOf(test), timeout).catch(messageOf)
@@ -221,7 +226,7 @@ export class ContainerRuntime implements Runtime {
     return true
   }
 
-  /** Does nothing, because a container has no command `finish`. */
+  /** Does nothing, because containers don't support the `finish` command. */
   finish(): Promise<undefined> {
     return Promise.resolve(undefined)
   }
@@ -243,7 +248,7 @@ export class ContainerRuntime implements Runtime {
       for (const path of [this.#paths.record, this.#paths.engineTime]) rmSync(path, { force: true })
   }
 
-  /** @returns the id of the image that should run */
+  /** Pulls the service's image if necessary, and returns the ID of the image to run. */
   async #pull(spec: ServiceSpec, hasNewConfig: boolean, signal: AbortSignal): Promise<string> {
     await pullImage(
       this.#engine,
@@ -260,7 +265,10 @@ export class ContainerRuntime implements Runtime {
     return isDatabase ? await this.#guard.chooseImage(this.#volumeUserOf(spec), { name, id }) : id
   }
 
-  /** Never rejects, because a full disk must not stop a database. */
+  /**
+   * Records that a container is using the application's volumes, and for a database, which image it
+   * runs. Never rejects, because a full disk must not stop a database.
+   */
   async #noteRunning(spec: ServiceSpec, containerId = ''): Promise<void> {
     if (spec.application === undefined || !spec.mounts?.length) return
     try {
@@ -277,8 +285,8 @@ export class ContainerRuntime implements Runtime {
   }
 
   /**
-   * Returns the record of this service's running container, if there is one. It asks the engine only if
-   * the saved process is not visibly alive, because the engine can hang for a long time.
+   * Returns the record of this service's running container, if there is one. Docker is only queried if
+   * the saved process can't be confirmed to be alive, because Docker can hang for a long time.
    */
   async #recordOfRunning(): Promise<ProcessRecord | undefined> {
     const saved = this.#recordFile.read()
@@ -287,7 +295,8 @@ export class ContainerRuntime implements Runtime {
       const found = (await this.#containers.list(this.#spec)).filter(each =>
         this.#containers.isOwn(each),
       )
-      // A run may have ended while no agent ran. The engine still has its output and its exit status.
+      // A one-off command may have exited while no agent was running. Docker still has its output and
+      // exit status.
       const runId = this.#spec.isRun && saved?.containerId
       const running = found.find(({ Id, State }) => State.Running || Id === runId)
       if (running === undefined) return undefined
@@ -296,7 +305,8 @@ export class ContainerRuntime implements Runtime {
       return withContainer(record ?? recordOf(this.#spec, NO_PROCESS), running)
     } catch (failure) {
       this.#deps.log.warn({ reason: messageOf(failure) }, "cannot list a service's containers")
-      return saved?.startTime === '' ? saved : undefined // an agent in a container never sees the process
+      // Trust the record, because an agent in a container can never see the process.
+      return saved?.startTime === '' ? saved : undefined
     }
   }
 
@@ -318,7 +328,7 @@ export class ContainerRuntime implements Runtime {
     const stopWatching = watchCgroup(mainProcess.pid, () => this.#events.ending())
     const reason = await this.#untilEnded(id, mainProcess)
     stopWatching()
-    // `#abandon` may have reported it already.
+    // `#signalDirectly` may already have reported the exit.
     if (reason !== undefined && this.#record === mainProcess) this.#onEnd(reason)
   }
 
@@ -332,32 +342,35 @@ export class ContainerRuntime implements Runtime {
   }
 
   /**
-   * Copies the output until the container has ended, and returns the reason. An external restart of the
-   * container also counts as an end, because its IP address can change.
-   * @returns undefined after `release`
+   * Copies the container's output until the container exits, and returns the reason for the exit. A
+   * restart by someone else also counts as an exit, because the container's IP address can change.
+   * @returns undefined if `release` is called first
    */
   async #untilEnded(id: string, mainProcess: ProcessIdentity): Promise<ServiceReason | undefined> {
     const { signal } = this.#released
     const hasEnded = () => mainProcess.startTime !== '' && !isAlive(mainProcess)
-    let isOutputComplete = false // what follows would be the output of the next process
+    let isOutputComplete = false // Once true, any further output would belong to a later process.
     for (let pauseMs = END_MS; !signal.aborted; pauseMs = RETRY_MS) {
       try {
-        // If the engine cannot read the log, it can still tell the end.
+        // Ignore errors, because Docker can still report the exit even if it can't read the log.
         isOutputComplete ||= await this.#output.follow(id, signal).then(hasEnded, () => false)
         if (signal.aborted) break
         const { State } = await inspect(this.#engine, id)
         if (!State.Running) return reasonOf(State)
         if (State.Pid !== mainProcess.pid) return { code: 'exited', status: undefined }
       } catch (failure) {
-        if (isMissing(failure)) return { code: 'exited', status: undefined } // somebody has removed it
+        if (isMissing(failure)) return { code: 'exited', status: undefined } // Someone removed the container.
       }
-      // The engine restarts, or has not noted the end yet.
+      // Docker is restarting, or hasn't registered the exit yet.
       await sleep(this.#deps.clock, pauseMs, signal).catch(() => undefined)
     }
     return undefined
   }
 
-  /** Sends a signal. If Docker keeps failing for `KILL_MS_MAX`, it signals the container's main process directly. */
+  /**
+   * Sends a signal to the container through Docker. If Docker keeps failing for `KILL_MS_MAX`, signals
+   * the container's main process directly.
+   */
   async #kill(id: string, signal: NodeJS.Signals): Promise<void> {
     const { clock, log } = this.#deps
     const untilMs = clock.nowMs() + KILL_MS_MAX
@@ -367,7 +380,8 @@ export class ContainerRuntime implements Runtime {
         const options = { query: { signal }, timeoutMs: KILL_MS_MAX }
         return await this.#engine.tell('POST', `/containers/${id}/kill`, options)
       } catch (failure) {
-        if (failure instanceof EngineError && failure.status < 500) return // it does not run any more
+        // The container is no longer running.
+        if (failure instanceof EngineError && failure.status < 500) return
         if (this.#record !== record) return
         if (clock.nowMs() >= untilMs) return this.#signalDirectly(id, signal)
         log.warn({ signal, reason: messageOf(failure) }, 'cannot signal a container; trying again')
@@ -376,7 +390,10 @@ export class ContainerRuntime implements Runtime {
     }
   }
 
-  /** After SIGKILL it also reports the exit, which Docker can't. Otherwise the agent could never stop. */
+  /**
+   * Signals the container's main process without going through Docker. After SIGKILL, this also reports
+   * the exit, because Docker can't and the agent would otherwise never finish stopping.
+   */
   #signalDirectly(id: string, signal: NodeJS.Signals): void {
     const fields = { container: id.slice(0, 12), signal }
     this.#deps.log.error(
@@ -386,7 +403,7 @@ export class ContainerRuntime implements Runtime {
     try {
       if (this.#record !== undefined) signalProcess(this.#record, signal)
     } catch (failure) {
-      // The next start of the service stops the container.
+      // The container will be stopped the next time the service starts.
       this.#deps.log.error(
         { ...fields, reason: messageOf(failure) },
         'cannot stop a container; it is still running',
@@ -395,7 +412,10 @@ export class ContainerRuntime implements Runtime {
     if (signal === 'SIGKILL') this.#onEnd({ code: 'killed', signal: 'SIGKILL' })
   }
 
-  /** Runs a health check in the container. @returns the problem, or undefined if the check passes */
+  /**
+   * Runs a health check in the container. Returns a description of the problem, or undefined if the
+   * check passes.
+   */
   async #runTest(id: string, test: readonly string[], timeoutMs: number): Promise<string | undefined> {
     if (test[0] === 'NONE') return undefined
     const signal = AbortSignal.timeout(timeoutMs)
@@ -413,7 +433,10 @@ export class ContainerRuntime implements Runtime {
   }
 }
 
-/** Returns the values in the `secrets` of an application's container, by their paths in it. */
+/**
+ * Reads the secret files that are mounted into an application's container. Returns their contents,
+ * keyed by their path inside the container.
+ */
 function readSecrets({ volumes = [], applicationFolder }: ServiceSpec): Record<string, string> {
   const mounts = volumes
     .map(parseMount)
@@ -421,17 +444,21 @@ function readSecrets({ volumes = [], applicationFolder }: ServiceSpec): Record<s
   return Object.fromEntries(mounts.map(({ volume, target }) => [target, readFileSync(volume, 'utf8')]))
 }
 
-/** Adds the id, the main process and the address of a container to its record. */
+/** Returns a copy of `record` with the container's ID, main process and IP address added. */
 function withContainer(record: ProcessRecord, container: InspectedContainer): ProcessRecord {
   const { Id, State } = container
   const known = { ...record, isContainer: true, containerId: Id }
-  // An agent in a container may see another process with this pid, and may have no way to the address.
+  // If the agent itself runs in a container, this pid may belong to a different process, and the
+  // container's IP address may be unreachable.
   const identity = cgroupOf(State.Pid).includes(Id) ? identify(State.Pid) : undefined
   if (identity === undefined) return { ...known, ...NO_PROCESS, pid: State.Pid, containerIp: undefined }
   return { ...known, ...identity, containerIp: ipOf(container) }
 }
 
-/** Explains why a container has ended. After a signal, a program's exit status is 128 plus the signal's number. */
+/**
+ * Converts a container's final state to the reason for its exit. An exit status of 128 plus a signal
+ * number means that the program was killed by that signal.
+ */
 function reasonOf({ ExitCode, OOMKilled }: InspectedContainer['State']): ServiceReason {
   if (OOMKilled) return { code: 'out-of-memory' }
   const signal = Object.entries(constants.signals).find(([, number]) => 128 + number === ExitCode)?.[0]

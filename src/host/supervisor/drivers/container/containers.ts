@@ -1,4 +1,4 @@
-/** The labels and names by which an agent knows its containers. */
+/** The labels and names by which an agent recognizes its containers. */
 import {
   type DockerClient,
   ignoreMissing,
@@ -9,19 +9,22 @@ import { parseMount, renameOrDelete } from '../../../volumes/index.ts'
 import { parseRecord, type ProcessRecord } from '../process/record.ts'
 
 export const LABELS = {
-  /** The supervisor's directory. Several agents on one host have different ones. */
+  /** The supervisor's directory, which distinguishes several agents on one host. */
   agent: 'muster.agent',
-  /** The key of the instance for which the container was made. */
+  /** The key of the instance for which the container was created. */
   service: 'muster.service',
-  /** A copy of the `ProcessRecord`, for an agent that lacks the file. */
+  /** A copy of the `ProcessRecord`, for use if the record file is missing. */
   record: 'muster.record',
-  /** The digest of the options with which the container was made. */
+  /** A digest of the options with which the container was created. */
   options: 'muster.options',
 }
-/** No container with this beginning of its name starts again. */
+/** The name prefix of containers that have been set aside. Such a container is never started again. */
 export const ASIDE_PREFIX = 'aside.'
 
-/** Returns the key of the instance that has a container now. A label cannot change, so the name says that. */
+/**
+ * Returns the key of the instance that currently owns a container. The key is taken from the
+ * container's name if possible, because a container can be renamed but its labels can't change.
+ */
 export function keyOf({ Name, Config }: InspectedContainer): string {
   const { [LABELS.service]: key = '', [LABELS.options]: options } = Config.Labels ?? {}
   return (options && /^\/?(.+)-[0-9a-f]+$/.exec(Name)?.[1]) || key
@@ -44,15 +47,19 @@ export function isAside({ Name }: InspectedContainer): boolean {
   return Name.replace('/', '').startsWith(ASIDE_PREFIX)
 }
 
-/** Returns the volumes that the engine has made for an image's own `VOLUME`. */
+/**
+ * Returns the anonymous volumes that Docker created for the `VOLUME` instructions of a container's
+ * image.
+ */
 export function anonymousVolumesOf({ Mounts, HostConfig }: InspectedContainer) {
   const named = (HostConfig.Binds ?? []).map(bind => parseMount(bind).volume)
   return Mounts.filter(({ Name }) => /^[0-9a-f]{64}$/.test(Name) && !named.includes(Name))
 }
 
 /**
- * Removes a container that has ended, and its anonymous volumes. The engine keeps those that another container has.
- * @param kept the volumes that stay anyway
+ * Removes a stopped container and its anonymous volumes. Docker keeps any volume that another container
+ * still uses.
+ * @param kept the names of volumes to keep in any case
  * @throws EngineError, EngineUnreachableError
  */
 export async function removeContainer(

@@ -59,7 +59,10 @@ test('only a public port is published on all addresses', () => {
   expect(optionsFor({ ...open, pool: 'web', port: 80 })).toMatchObject(portsOf(':8080'))
 })
 
-/** The ports of the host for port 80. */
+/**
+ * Returns the expected options for publishing container port 80 on the given `ip:port` addresses of the
+ * host.
+ */
 function portsOf(...all: string[]): object {
   const bindings = all
     .map(binding => binding.split(':'))

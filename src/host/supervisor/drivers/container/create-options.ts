@@ -6,12 +6,16 @@ import { wordsOf } from '../../words.ts'
 type Healthcheck = NonNullable<ServiceSpec['healthcheck']>
 
 /**
- * The limits of the engine's own log of a container. Older lines may be deleted, because Muster has
- * already copied them for `muster logs`.
+ * The size limits for Docker's own log of a container. Docker may delete older lines, because Muster
+ * has already copied them for `muster logs`.
  */
 const LOG_FILES = { 'max-size': '10m', 'max-file': '2' }
 
-/** Returns the body of `POST /containers/create`, in the engine's own names. */
+/**
+ * Builds the request body for `POST /containers/create`, with Docker's field names.
+ * @param slice the systemd slice to use as the container's cgroup parent
+ * @param inherited the anonymous volumes to take over from earlier containers
+ */
 export function createOptions(
   spec: ServiceSpec,
   labels: Readonly<Record<string, string>>,
@@ -37,8 +41,8 @@ export function createOptions(
     Labels: { ...spec.labels, ...labels },
     ExposedPorts: Object.fromEntries(ports.map(({ inside }) => [inside, {}])),
     HostConfig: {
-      Init: true, // reaps orphans, and lets a program without a handler for SIGTERM end at once
-      RestartPolicy: { Name: 'no' }, // the agent decides
+      Init: true, // Reaps orphans, and lets a program without a SIGTERM handler exit at once.
+      RestartPolicy: { Name: 'no' }, // The agent handles restarts.
       OomScoreAdj: oomScoreOf(spec),
       LogConfig: { Type: 'json-file', Config: LOG_FILES },
       Binds: spec.volumes ?? [],
@@ -59,7 +63,11 @@ export function createOptions(
   }
 }
 
-/** With `NET_RAW`, a container could claim the address of another one on its bridge, by ARP. */
+/**
+ * Returns the security options of a container. An application's containers lose the `NET_RAW`
+ * capability, because it would let one container take over another's address on the same bridge through
+ * ARP spoofing.
+ */
 export function securityOptionsOf({
   application,
   no_new_privileges,
@@ -72,9 +80,9 @@ export function securityOptionsOf({
 }
 
 /**
- * Returns the network aliases by which other containers find the service on a user-defined network. The
- * replica `web.2` gets `web` and `web-2`, because `web.2` is not a valid host name. An application's
- * service also has the name that its file gives it.
+ * Returns the network aliases by which other containers can reach the service on a user-defined
+ * network. The replica `web.2` gets `web` and `web-2`, because `web.2` isn't a valid host name. An
+ * application's service is also reachable under its name in `muster.yaml`.
  */
 export function aliasesOf({ name, replicaOf, application }: ServiceSpec): readonly string[] {
   const own = application === undefined ? [] : [(replicaOf ?? name).slice(application.length + 1)]
@@ -95,12 +103,15 @@ function healthcheckOf({ test, interval, timeout, retries, start_period }: Healt
 interface Binding {
   /** The port in the container, such as `80/tcp`. */
   readonly inside: string
-  /** An empty address stands for all addresses. */
+  /** The host address to bind to. An empty string means all addresses. */
   readonly ip: string
   readonly port: string
 }
 
-/** Only a public port is published on all addresses. The host's own processes may use 127.0.0.1 for the other `ports`. */
+/**
+ * Lists the container's port bindings. Public ports are published on all addresses. Other `ports` are
+ * published on the service's IP address, and also on 127.0.0.1 for the host's own processes.
+ */
 function publishedPorts(spec: ServiceSpec): Binding[] {
   const { published = [], public_ports = [], port, containerPort, ip } = spec
   const bind = (inside: string, outside: number, ips: readonly string[]) => {
@@ -121,7 +132,10 @@ function publishedPorts(spec: ServiceSpec): Binding[] {
   return port === undefined ? others : [...others, ...bind(`${containerPort}/tcp`, port, [ip])]
 }
 
-/** Groups the published ports by the container's port, which can have several ports of the host. */
+/**
+ * Groups the bindings by container port, because one container port can be published on several host
+ * ports.
+ */
 function bindingsOf(ports: readonly Binding[]): object {
   const bindings: Record<string, object[]> = {}
   for (const { inside, ip, port } of ports)
@@ -129,7 +143,9 @@ function bindingsOf(ports: readonly Binding[]): object {
   return bindings
 }
 
-/** Converts `healthcheck.test` from Compose's form, a string or a list, to the engine's list form. */
+/**
+ * Converts `healthcheck.test` from Compose's form, a string or a list, to the list that Docker expects.
+ */
 export function healthTestOf(test: string | readonly string[]): readonly string[] {
   return typeof test === 'string' ? ['CMD-SHELL', test] : test
 }

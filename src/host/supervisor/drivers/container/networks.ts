@@ -1,8 +1,9 @@
 import { type DockerClient, EngineError, ListedNetwork } from '../../../../base/docker/index.ts'
 
 /**
- * Leaves the engine with exactly one network of this name. Docker before version 25 makes two if two requests
- * overlap, and then refuses the name. So the calls wait for each other, and duplicates are removed.
+ * Ensures that Docker has exactly one network with this name. Before version 25, Docker creates two
+ * networks if two requests overlap, and then refuses to use the name. Calls are therefore serialized,
+ * and duplicates are removed.
  * @throws EngineError, EngineUnreachableError
  */
 export function makeNetwork(engine: DockerClient, name: string): Promise<void> {
@@ -15,7 +16,10 @@ export function makeNetwork(engine: DockerClient, name: string): Promise<void> {
   })
 }
 
-/** The engine's own address pools have room for 31 networks. Further ones get a small subnet of 10.214.0.0/16. */
+/**
+ * Creates a network. Docker's default address pools only have room for 31 networks, so any further
+ * network gets a /24 subnet of 10.214.0.0/16.
+ */
 async function create(engine: DockerClient, name: string, count: number): Promise<void> {
   for (let tries = 0; ; tries++)
     try {
@@ -36,6 +40,6 @@ async function removeIfUnused(engine: DockerClient, id: string): Promise<boolean
     return true
   } catch (failure) {
     if (!(failure instanceof EngineError)) throw failure
-    return failure.status === 404 // the engine refuses to remove a network that has containers
+    return failure.status === 404 // Docker refuses to remove a network that still has containers.
   }
 }

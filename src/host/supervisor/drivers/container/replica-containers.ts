@@ -25,8 +25,9 @@ import { makeNetwork } from './networks.ts'
 import { dataInVolumes, searchLayer } from './written-files.ts'
 
 /**
- * Makes and removes the containers of one replica, so that it keeps what Docker and Compose would keep. A container
- * that has ended starts again. A new one gets each `VOLUME` that holds data. All methods throw the engine's errors.
+ * Creates and removes the containers of one replica, preserving the data that Docker and Compose would
+ * preserve. A stopped container is restarted rather than replaced, and a new container inherits every
+ * anonymous volume that holds data. Methods throw Docker's errors unless stated otherwise.
  */
 export class ReplicaContainers {
   readonly #engine: DockerClient
@@ -34,7 +35,10 @@ export class ReplicaContainers {
   readonly #key: string
   readonly #deps: Deps
 
-  /** @param agent the supervisor's directory */
+  /**
+   * Creates the manager for the instance with the given `key`.
+   * @param agent the supervisor's directory, which identifies this agent's containers
+   */
   constructor(engine: DockerClient, agent: string, key: string, deps: Deps) {
     this.#engine = engine
     this.#agent = agent
@@ -42,7 +46,7 @@ export class ReplicaContainers {
     this.#deps = deps
   }
 
-  /** Lists the containers of both instances of the replica, the last started first. */
+  /** Lists the containers of both instances of the replica, most recently started first. */
   async list({ name }: ServiceSpec): Promise<InspectedContainer[]> {
     const filters = [name, name + SECOND_SUFFIX].map(key => ({
       label: [`${LABELS.agent}=${this.#agent}`, `${LABELS.service}=${key}`],
@@ -54,16 +58,19 @@ export class ReplicaContainers {
     return keyOf(container) === this.#key
   }
 
-  /** Returns the container that has last run with these settings, if it has ended. */
+  /**
+   * Returns the container that most recently ran with these settings, provided that it has stopped. A
+   * `pre_deploy` container is never reused.
+   */
   formerOf(spec: ServiceSpec, all: readonly InspectedContainer[]): InspectedContainer | undefined {
     const former = all.find(each => hasRun(each) && recordIn(each)?.specHash === hashOf(spec))
     return former?.State.Running || spec.name.endsWith(PRE_DEPLOY_SUFFIX) ? undefined : former
   }
 
   /**
-   * Returns the id of a container that is ready to start.
-   * @param former the container whose files it must have
-   * @param mustRenew true makes a new container, with a copy of the former one's data
+   * Reuses or creates a container that is ready to start, and returns its ID.
+   * @param former the stopped container whose files must be preserved
+   * @param mustRenew if true, always creates a new container, and copies the data of `former` into it
    */
   async prepare(
     spec: ServiceSpec,
@@ -77,7 +84,7 @@ export class ReplicaContainers {
     const options = createHash('sha256')
       .update(JSON.stringify(createOptions({ ...spec, image: '' }, {}, slice)))
       .digest('hex')
-    // Two instances of a service can run at the same time, so the name has a random end.
+    // The name gets a random suffix, because two instances of a service can run at the same time.
     const name = `${this.#key}-${Math.floor(this.#deps.random.float() * 16 ** 6).toString(16)}`
     if (former?.Config.Labels?.[LABELS.options] === options && !mustRenew) {
       const own = anonymousVolumesOf(former).map(({ Name }) => Name)
@@ -104,9 +111,10 @@ export class ReplicaContainers {
   }
 
   /**
-   * Removes the containers that have ended and hold no data. Never rejects.
-   * @param successor the container that has just started. Without it, only those of this instance are removed
-   * @param copied the container whose data the successor has
+   * Removes the stopped containers that hold no data. Never rejects.
+   * @param successor the ID of the container that has just started. Without it, only this instance's
+   *   containers are removed
+   * @param copied the ID of the container whose data was copied to the successor
    */
   async sweep(spec: ServiceSpec, successor?: string, copied?: string): Promise<void> {
     try {
@@ -124,7 +132,11 @@ export class ReplicaContainers {
     }
   }
 
-  /** Other settings give a container new files, as in Compose. But those of an application wait until its deploy sets them aside. */
+  /**
+   * Removes a stopped container unless it holds data that must be kept. As in Compose, files outside
+   * volumes are discarded when a service's settings change. An application's container is the
+   * exception: it is kept until a deploy sets it aside.
+   */
   async #removeUnlessNeeded(
     spec: ServiceSpec,
     container: InspectedContainer,
@@ -140,7 +152,8 @@ export class ReplicaContainers {
     const isReplaced = isCopied || (next !== undefined && spec.application === undefined)
     if (!isReplaced) {
       const { data, scratch } = await searchLayer(this.#engine, container, named)
-      // A deploy also keeps the caches and logs for a week. A mere restart doesn't, or its containers would pile up.
+      // After a deploy, even caches and logs are kept for a week. After a plain restart they aren't,
+      // because the old containers would pile up.
       const isRestart = next !== undefined && recordIn(container)?.specHash === hashOf(spec)
       const awaitsDeploy = spec.application !== undefined && !spec.isRun && !isRestart
       if (data.length > 0 || (awaitsDeploy && scratch.length > 0)) return
@@ -162,7 +175,7 @@ export class ReplicaContainers {
   }
 }
 
-/** Makes a container with all its networks. @returns its id */
+/** Creates a container, connects it to all of its networks, and returns its ID. */
 async function createContainer(
   engine: DockerClient,
   spec: ServiceSpec,
@@ -182,7 +195,10 @@ export function namedPathsOf({ ephemeral = [] }: ServiceSpec): NamedPaths {
   return { kept: [], ephemeral }
 }
 
-/** Returns the newest volume with data for each path at which the settings mount nothing. */
+/**
+ * Returns the anonymous volumes that a new container should inherit from `containers`: the newest
+ * volume with data for each path at which `spec` doesn't mount anything.
+ */
 async function inheritedFrom(containers: readonly InspectedContainer[], spec: ServiceSpec) {
   const taken = (spec.volumes ?? []).map(volume => parseMount(volume).target)
   const all = (

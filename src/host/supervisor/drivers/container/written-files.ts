@@ -28,19 +28,27 @@ import { anonymousVolumesOf, recordIn } from './containers.ts'
 const Changes = z.array(z.object({ Path: z.string(), Kind: z.int() })).nullable()
 const ADDED = 1
 const DELETED = 2
-/** A volume at one of these paths would hide the image's programs and settings. */
+/** Matches the paths at which a volume would hide the image's programs and configuration. */
 const SYSTEM_DIRECTORY =
   /^\/(etc|root|home|opt|srv|var(\/lib)?|(usr\/)?(local\/)?(s?bin|lib|etc|share)|usr)$/
-/** An image usually has code or migrations in these directories. */
+/** Matches the directories in which an image usually has code or migrations. */
 const CODE_DIRECTORY = /\/(app|src|dist|public|html|conf(ig|\.d)?|db|database|prisma)$/
-/** Each question to Docker about a file takes some milliseconds. */
+/**
+ * The maximum number of files to look up through Docker, because each request takes a few milliseconds.
+ */
 const QUESTIONS_MAX = 100
-/** The caches and temporary files of a volume are searched for a SQLite header until their paths have this total length. */
+/**
+ * Limits how many of a volume's cache and temporary files are checked for a SQLite header. The limit is
+ * the total length of their paths.
+ */
 const SCRATCH_LENGTH_MAX = 4_000_000
-/** Docker fills a new volume from the image within this time. */
+/** The time within which Docker is expected to populate a new volume from the image. */
 const FILL_MS = 60_000
 
-/** Returns the data in a container's anonymous volumes and in its own file system. @throws Docker's errors */
+/**
+ * Finds the data in a container's anonymous volumes and in its writable layer.
+ * @throws Docker's errors
+ */
 export async function findContainerData(
   docker: DockerClient,
   container: InspectedContainer,
@@ -50,21 +58,26 @@ export async function findContainerData(
   return [...(await dataInVolumes(container, named)), ...data]
 }
 
-/** Returns the anonymous volumes that hold data. One that this agent can't read counts too, unless it is temporary. */
+/**
+ * Returns the container's anonymous volumes that hold data. A volume that the agent can't read is
+ * assumed to hold data, unless its path is a temporary one.
+ */
 export async function dataInVolumes(container: InspectedContainer, given: NamedPaths) {
   const named = withOwnPaths(container, given)
   const found: (WrittenPath & { volume: string })[] = []
   for (const { Name: volume, Source, Destination: path } of anonymousVolumesOf(container)) {
     const isInherited = container.HostConfig.Mounts?.some(mount => mount.Source === volume)
     const isWritten = isInherited ? () => true : (entry: FileEntry) => wasWritten(entry, container)
-    // The next settings may keep only a part of the volume.
+    // Search each kept subdirectory separately, because the new settings may keep only part of the
+    // volume.
     const parts = [...named.kept.filter(part => part !== path && isWithin(path, part)), path]
     const examples = await findExamples(new AppDirectory(Source), parts, named, isWritten).catch(
       () =>
         new Map(parts.filter(part => classifyPath(part, named) === 'data').map(part => [part, part])),
     )
     for (const part of parts) {
-      // Redis has its data in memory, and may write it only when it stops.
+      // A running server counts as having data, because Redis keeps its data in memory and may only
+      // write it on shutdown.
       const willSave =
         container.State.Running && named.kept.includes(path) && runsServerAt(container.Config, part)
       const example = examples.get(part) ?? (willSave ? path : undefined)
@@ -75,8 +88,9 @@ export async function dataInVolumes(container: InspectedContainer, given: NamedP
 }
 
 /**
- * Sorts what `docker diff` lists.
- * @returns `scratch`: the paths that are neither data nor `ephemeral`
+ * Classifies the files that a container wrote to its writable layer, as listed by `docker diff`.
+ * @returns the groups of data files in `data`, and in `scratch` the paths that are neither data nor
+ *   `ephemeral`
  * @throws Docker's errors
  */
 export async function searchLayer(
@@ -118,8 +132,9 @@ export async function searchLayer(
 }
 
 /**
- * Returns where a stopped container's caches, logs and temporary files can be read.
- * @returns `directories` by the prefix of their paths, and the `files` that only Docker can read, with their sizes in bytes
+ * Returns the locations from which a stopped container's caches, logs and temporary files can be read.
+ * @returns `directories`, keyed by their path prefix in the container, and the `files` that can only be
+ *   read through Docker, with their sizes in bytes
  */
 export async function scratchPlacesOf(
   docker: DockerClient,
@@ -135,7 +150,10 @@ export async function scratchPlacesOf(
   return { directories, files: await readFileSizes(docker, container.Id, scratch) }
 }
 
-/** Adds the `ephemeral` of the settings that started a container, and drops the paths at which it already has a volume. */
+/**
+ * Adapts the configured paths to a specific container. Adds the `ephemeral` paths with which the
+ * container was started, and removes the `kept` paths at which it already has a writable mount.
+ */
 export function withOwnPaths(
   container: InspectedContainer,
   { kept, ephemeral }: NamedPaths,
@@ -148,7 +166,10 @@ export function withOwnPaths(
   }
 }
 
-/** Maps each part of a volume that holds data to one of its files. @param parts the volume's own path comes last */
+/**
+ * Returns a map from each path in `parts` that holds data to an example file below that path.
+ * @param parts directories within the volume, with the volume's mount point last
+ */
 async function findExamples(
   directory: AppDirectory,
   parts: readonly string[],
@@ -171,13 +192,16 @@ async function findExamples(
   return examples
 }
 
-/** False for a file that Docker copied from the image when it created the volume. */
+/**
+ * Returns true if the container wrote the file, and false if Docker copied it from the image when it
+ * created the volume.
+ */
 function wasWritten({ modifiedMs, changedMs }: FileEntry, container: InspectedContainer): boolean {
   const createdMs = Date.parse(container.Created)
   return modifiedMs > createdMs || changedMs > Math.min(startedAtMs(container), createdMs + FILL_MS)
 }
 
-/** Returns those of some paths that have a SQLite header. */
+/** Returns the `paths` whose files start with a SQLite header. */
 async function findDatabases(
   docker: DockerClient,
   container: InspectedContainer,
@@ -199,13 +223,19 @@ async function findDatabases(
   return databases
 }
 
-/** Returns the directory with the files that a container wrote. Only the storage driver overlay2 tells it. */
+/**
+ * Returns the host directory that holds a container's writable layer. Only the overlay2 storage driver
+ * reports it, so the result is undefined for other drivers.
+ */
 function layerOf({ GraphDriver }: InspectedContainer): AppDirectory | undefined {
   const path = GraphDriver?.Data?.UpperDir
   return path ? new AppDirectory(path) : undefined
 }
 
-/** Returns the regular files among the first `QUESTIONS_MAX` paths. Short paths come first, and compiled Python is skipped. */
+/**
+ * Returns the regular files among `paths`, with their sizes. At most `QUESTIONS_MAX` paths are checked,
+ * shortest first, and `.pyc` files are skipped.
+ */
 async function readFileSizes(docker: DockerClient, id: string, paths: readonly string[]) {
   const likely = paths.filter(path => !path.endsWith('.pyc')).sort((a, b) => a.length - b.length)
   const files: { path: string; bytes: number }[] = []
@@ -216,7 +246,10 @@ async function readFileSizes(docker: DockerClient, id: string, paths: readonly s
   return files
 }
 
-/** Returns undefined for a directory, a link or a socket. Docker sends Go's `FileMode`, whose high bits are the type. */
+/**
+ * Returns the size of a file in a container, or undefined if it is missing or is a directory, link or
+ * socket. Docker reports the mode as Go's `FileMode`, whose high bits encode the file type.
+ */
 async function readFileSize(
   docker: DockerClient,
   id: string,

@@ -2,14 +2,15 @@ import { execFile } from 'node:child_process'
 import { appendFileSync, statfsSync, statSync, truncateSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 
-/** One new service needs this much space for its log and its state. */
+/** The disk space that one new service needs for its log and its state. */
 const SHARE_BYTES = 1.25 * 2 ** 20
 const BALLAST_BYTES = 8 * SHARE_BYTES
 
 /**
- * Frees disk space for a new log, if the disk is full. Many programs crash when they cannot write a line, and
- * a new log has no old lines to delete. The space comes from a ballast file beside the logs, as in CockroachDB.
- * If the disk has plenty of space, that file is filled up instead. Never throws.
+ * Frees disk space for a new log if the disk is full, because many programs crash when they can't write
+ * a line, and a new log has no old lines to delete. The space comes from shrinking a ballast file next
+ * to the logs, as in CockroachDB. If the disk has plenty of space, the ballast file is refilled
+ * instead. Never throws.
  */
 export function makeRoomForLog(logPath: string): void {
   const path = join(dirname(logPath), 'ballast')
@@ -20,7 +21,7 @@ export function makeRoomForLog(logPath: string): void {
     if (isNew && bavail * bsize < SHARE_BYTES) truncateSync(path, Math.max(0, bytes - SHARE_BYTES))
     else if (bytes < BALLAST_BYTES && bavail * bsize > 2 * BALLAST_BYTES) fill(path)
   } catch {
-    // The service starts anyway, and its log reports a disk that cannot be written.
+    // Start the service anyway. If the disk isn't writable, that is reported when its log is used.
   }
 }
 

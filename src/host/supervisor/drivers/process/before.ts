@@ -21,13 +21,13 @@ import { type BeforeStep, type ServiceSpec, stepSpecOf } from '../../spec.ts'
 import { commandFor } from './command.ts'
 import type { ServicePaths } from './launch.ts'
 
-/** The time from SIGTERM to SIGKILL, for a step that has timed out or is aborted. */
+/** The delay between SIGTERM and SIGKILL for a step that timed out or was aborted. */
 const KILL_MS = 5_000
 
 /**
- * Runs the steps of `before`, one after the other. Their output goes to the service's log.
- * @param signal ends the step that runs
- * @throws LaunchError. Then no step runs any more
+ * Runs the service's `before` steps in order. Their output goes to the service's log.
+ * @param signal stops the running step
+ * @throws LaunchError if a step fails or is aborted. No step is left running in that case
  */
 export async function runBefore(
   spec: ServiceSpec,
@@ -44,7 +44,9 @@ export async function runBefore(
   }
 }
 
-/** Runs one step. @returns why it has failed, or undefined if the start may go on */
+/**
+ * Runs one step. Returns the reason why it failed, or undefined if the service may continue to start.
+ */
 async function problemOf(
   spec: ServiceSpec,
   step: BeforeStep,
@@ -77,21 +79,22 @@ async function problemOf(
     if (status === 0 || step.may_fail) return undefined
     return status === null ? `was killed by ${killedBy}` : `failed with exit status ${status}`
   } catch (failure) {
-    if (step.may_fail) return undefined // also if its program is missing
+    if (step.may_fail) return undefined // `may_fail` also covers a missing program.
     throw failure
   } finally {
     timer.cancel()
     killTimer?.cancel()
     signal.removeEventListener('abort', end)
-    if (identity !== undefined) signalGroup(identity, 'SIGKILL') // what it has left in the background
+    // Kill any processes that the step left in the background.
+    if (identity !== undefined) signalGroup(identity, 'SIGKILL')
     killScope()
   }
 }
 
 /**
- * Returns an error text if a step with `as_root` uses a path that the service's user can change. This
- * was already checked when the configuration was loaded, but an earlier step may have changed the owner
- * of a directory.
+ * Returns an error message if a step with `as_root` uses a path that the service's user can change.
+ * This check already ran when the configuration was loaded, but an earlier step may have changed the
+ * owner of a directory since then.
  */
 function dangerOf({ user }: ServiceSpec, { command, as_root }: BeforeStep): string | undefined {
   const account = as_root && user !== undefined ? findAccount(user) : undefined
@@ -106,8 +109,10 @@ function dangerOf({ user }: ServiceSpec, { command, as_root }: BeforeStep): stri
 }
 
 /**
- * Takes the lock that is held while a step runs. A step that a killed agent has started may still hold
- * it. That step gets up to `timeout` to finish, because two migrations must not run at once.
+ * Acquires the lock that is held while a step runs. A step that was started by an agent that has since
+ * been killed may still hold the lock. That step gets up to `timeout` to finish, because two migrations
+ * must not run at once.
+ * @throws if the earlier step doesn't finish in time, after killing it
  */
 async function lockAfterLastStep(
   path: string,

@@ -10,7 +10,7 @@ import { enterLayer } from './writable-layer.ts'
 export interface SpawnCommand {
   readonly file: string
   readonly args: readonly string[]
-  /** Undefined if the command runs as the agent's user. */
+  /** The uid as which the command runs, or undefined if it runs as the agent's user. */
   readonly uid?: number
   readonly options: { readonly detached: true; readonly env: NodeJS.ProcessEnv; readonly cwd?: string }
   /** Kills all processes of the command's scope, if it has one. */
@@ -18,33 +18,45 @@ export interface SpawnCommand {
 }
 
 interface CommandOptions {
-  /** Default: that of the service. */
+  /** The command's `oom_score_adj`. Defaults to the service's score. */
   readonly oomScore?: number
-  /** See `inScope`. Default: a new one. */
+  /**
+   * The label of the command's systemd scope (see `inScope`). Defaults to the service's name with a
+   * random suffix.
+   */
   readonly label?: string
   readonly cpuWeight?: number
 }
 
 /**
- * The default variables of each process. Python buffers output that goes to a file, and loses the
- * buffered lines when it is stopped. `PYTHONUNBUFFERED` prevents that.
+ * The default environment variables of every process. `PYTHONUNBUFFERED` is set because Python
+ * otherwise buffers output that goes to a file, and loses the buffered lines when it is stopped.
  */
 const DEFAULT_VARIABLES = { PYTHONUNBUFFERED: '1' }
-/** A wrapper that enters the directory in its first argument, and runs the other arguments. */
+/**
+ * A shell wrapper that changes to the directory given as its first argument, and then runs the
+ * remaining arguments as a command.
+ */
 const IN_DIRECTORY = ['/bin/sh', '-c', 'cd -P -- "$1" && shift && exec "$@"', 'muster']
-/** A wrapper for a program with `=` in its path, which `env` would take for a variable. */
+/**
+ * A shell wrapper for a program whose path contains `=`, which `env` would mistake for a variable
+ * assignment.
+ */
 const AS_PROGRAM = ['/bin/sh', '-c', 'exec "$0" "$@"']
-/** A wrapper that ignores SIGPIPE. Node resets all signals in a child, but a signal that a shell ignores stays ignored after `exec`. */
+/**
+ * A shell wrapper that ignores SIGPIPE. It is needed because Node resets all signal handlers in a child
+ * process, whereas a signal that a shell ignores stays ignored after `exec`.
+ */
 const WITHOUT_SIGPIPE = ['/bin/sh', '-c', 'trap "" PIPE; exec "$@"', 'muster'] as const
 
 /**
- * Returns the arguments for `spawn` that start a service's command in a new session, with its scope, user,
- * variables and directory.
+ * Returns the `spawn` arguments that start a service's command in a new session, with its systemd
+ * scope, user, environment variables and working directory.
  *
- * With a `user`, the process first drops root's rights. Only then does it enter the directory, set the
- * variables and search for the program. The reason is that the application can often change all three
- * (docs/decisions/0018).
- * @throws LaunchError if there is no such user or directory; the errors of `enterLayer`
+ * If the service has a `user`, the process drops root privileges first. Only then does it change
+ * directory, set the environment variables and look up the program, because the application can often
+ * modify all three (docs/decisions/0018).
+ * @throws LaunchError if the user or the directory doesn't exist, or any error from `enterLayer`
  */
 export function commandFor(spec: ServiceSpec, given: CommandOptions = {}): SpawnCommand {
   const { oomScore = oomScoreOf(spec), label = `${spec.name}-${randomBytes(3).toString('hex')}` } =
@@ -88,8 +100,8 @@ export function commandFor(spec: ServiceSpec, given: CommandOptions = {}): Spawn
     ...layer?.env,
     ...own,
   }
-  // Under these names, a variable means nothing to root's programs. `env -S` unpacks them, so that no
-  // value is on a command line.
+  // Pass the environment variables as V0, V1 and so on, so that they can't affect the wrappers that run
+  // as root. `env -S` unpacks them later, so that no value appears on a command line.
   const packed = Object.entries(variables).map(([key, value], index) => [
     `V${index}`,
     `${key}=${value}`,
@@ -117,8 +129,8 @@ export function commandFor(spec: ServiceSpec, given: CommandOptions = {}): Spawn
 }
 
 /**
- * True if the path is known not to exist. False if the agent has no permission to check, because the
- * service's user may have more rights there, as on NFS.
+ * Returns true if the path is known not to exist. Returns false if the agent isn't permitted to check,
+ * because the service's user may have more access than the agent, for example on NFS.
  */
 function isMissing(path: string): boolean {
   try {

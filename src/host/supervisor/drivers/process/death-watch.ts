@@ -4,15 +4,18 @@ import { type Clock, isAlive, type ProcessIdentity, type Timer } from '../../../
 
 /** The pause between checks of /proc. */
 const POLL_MS = 100
-/** The pause between checks after the FIFO has closed. /proc can still show the process for some milliseconds then. */
+/**
+ * The pause between checks after the FIFO has closed, because /proc can still list the process for a
+ * few milliseconds.
+ */
 const FAST_POLL_MS = 1
 const FAST_POLLS = 20
 const FIRST_BYTE = Buffer.alloc(1)
 
 /**
- * Reports the death of a process that an earlier agent on this host started. The process has a
- * FIFO open, which closes when the process dies. A child of the process can keep the FIFO
- * open, so this class also polls /proc.
+ * Reports the exit of a process that a previous agent started. The process holds a FIFO open, which
+ * closes when the process exits. Because a child of the process can keep the FIFO open, this class also
+ * polls /proc.
  */
 export class DeathWatch {
   readonly #identity: ProcessIdentity
@@ -21,7 +24,10 @@ export class DeathWatch {
   #socket: Socket | undefined
   #timer: Timer | undefined
   #fastPollsLeft = 0
-  /** The open `/proc/PID/statm`. It stays with this process, also if the pid is reused. */
+  /**
+   * The open file descriptor of `/proc/PID/statm`. It keeps referring to the same process even if the
+   * pid is reused.
+   */
   #statm: number | undefined
 
   constructor(identity: ProcessIdentity, fifoPath: string, clock: Clock, onDeath: () => void) {
@@ -29,7 +35,7 @@ export class DeathWatch {
     this.#clock = clock
     this.#onDeath = onDeath
     this.#listen(fifoPath)
-    this.#timer = clock.after(0, () => this.#poll()) // the process may be dead already
+    this.#timer = clock.after(0, () => this.#poll()) // The process may have exited already.
   }
 
   close(): void {
@@ -46,7 +52,7 @@ export class DeathWatch {
     try {
       fd = openSync(fifoPath, constants.O_RDONLY | constants.O_NONBLOCK)
     } catch {
-      return // the FIFO was deleted; polling still works
+      return // The FIFO was deleted, but polling still works.
     }
     try {
       this.#socket = new Socket({ fd, readable: true, writable: false })
@@ -65,14 +71,18 @@ export class DeathWatch {
     this.#poll()
   }
 
-  /** True if the process certainly runs. That costs a tenth of `isAlive`, which matters with 100 services. */
+  /**
+   * Returns true if the process is certainly still running. This check costs a tenth as much as
+   * `isAlive`, which matters with 100 services.
+   */
   #hasMemory(): boolean {
     try {
       if (this.#statm !== undefined)
         return readSync(this.#statm, FIRST_BYTE, 0, 1, 0) === 1 && FIRST_BYTE[0] !== 0x30
-      this.#statm = openSync(`/proc/${this.#identity.pid}/statm`, 'r') // `isAlive` follows, and checks whose it is
+      // The caller then uses `isAlive` to verify that this is the right process.
+      this.#statm = openSync(`/proc/${this.#identity.pid}/statm`, 'r')
     } catch {
-      // The process has ended.
+      // The process has exited.
     }
     return false
   }
@@ -85,7 +95,8 @@ export class DeathWatch {
     }
     const isFast = this.#fastPollsLeft > 0
     if (isFast) this.#fastPollsLeft--
-    // All watches check at the same moments, because each waking of the agent costs more than a check.
+    // Align the polls of all watches to the same moments, because waking the agent costs more than the
+    // check itself.
     const pauseMs = isFast ? FAST_POLL_MS : POLL_MS - (this.#clock.nowMs() % POLL_MS)
     this.#timer = this.#clock.after(pauseMs, () => this.#poll())
   }

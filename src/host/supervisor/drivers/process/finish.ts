@@ -8,10 +8,10 @@ import type { ServiceSpec } from '../../spec.ts'
 import { commandFor } from './command.ts'
 
 /**
- * Runs the command `finish` of a service that has ended. Its output goes to the service's log.
- * @param signal kills it
- * @returns its exit status, or null if a signal ended it
- * @throws the system's error if it cannot start
+ * Runs the `finish` command of a service that has exited. Its output goes to the service's log.
+ * @param signal kills the command
+ * @returns the command's exit status, or null if it was killed by a signal
+ * @throws a system error if the command can't be started
  */
 export async function runFinish(
   spec: ServiceSpec,
@@ -39,14 +39,15 @@ export async function runFinish(
 }
 
 /**
- * Returns the first two arguments of `finish`, as in S6: the exit status (256 after a signal), and the
- * signal's number (or 0).
+ * Returns the first two arguments of the `finish` command, as in s6: the exit status (256 if the
+ * service was killed by a signal), and the signal number (otherwise 0).
  */
 function statusOf(reason: ServiceReason): [string, string] {
   if (reason.code === 'killed') {
     const signals: Readonly<Record<string, number>> = constants.signals
     return ['256', String(signals[reason.signal])]
   }
-  // Only the agent that started a process gets its status. An unknown end counts as a failure.
+  // Only the agent that started a process receives its exit status. An unknown status is reported as a
+  // failure.
   return [String((reason.code === 'exited' ? reason.status : undefined) ?? 1), '0']
 }

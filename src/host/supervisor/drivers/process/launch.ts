@@ -37,22 +37,22 @@ import { getsScope } from './slices.ts'
 export interface ServicePaths {
   readonly record: string
   readonly lock: string
-  /** The file that is locked while a step of `before` runs. */
+  /** The file that is locked while a `before` step runs. */
   readonly stepLock: string
   /** The path of the service's `EndFile`. */
   readonly end: string
   readonly log: string
   readonly fifo: string
   /**
-   * The file that the service gets as file descriptor `ready.fd`. It writes a line there when it is
-   * ready.
+   * The file that is passed to the service as the file descriptor `ready.fd`. The service writes a line
+   * to it when it is ready.
    */
   readonly ready: string
   /** The file into which a shim writes the exit status. */
   readonly status: string
   /**
-   * The file with the engine's timestamp of the last line from a container. It is created before the
-   * container starts.
+   * The file that stores Docker's timestamp of the last line copied from a container. It is created
+   * before the container starts.
    */
   readonly engineTime: string
 }
@@ -64,18 +64,19 @@ interface Launched {
   readonly shim?: ProcessIdentity
 }
 
-/** Maximum wait for the lock. Killed children of the last run may still hold it. */
+/** How long to wait for the lock, which killed child processes of the previous run may still hold. */
 const LOCK_WAIT_MS = 1000
 const SCRIPT_BYTES_MAX = 2 ** 20
 
 const runCommand = promisify(execFile)
 
 /**
- * Starts a process in its own session and process group. The process has three files open:
- * - the log file gets the output. The standard output can have a log of its own.
- * - the FIFO closes when the process dies, so any agent notices the death.
- * - the lock file stays locked while the process runs, so no agent starts a second process.
- * @throws LaunchError. Then no new process runs
+ * Starts a service's process in its own session and process group. The process inherits three open
+ * files:
+ * - The log file, which receives its output. Standard output can optionally go to a separate log.
+ * - A FIFO, which closes when the process exits, so that any agent can detect the exit.
+ * - The lock file, which stays locked while the process runs, so that no agent starts a second process.
+ * @throws LaunchError if the start fails, in which case no new process is left running
  */
 export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Clock): Promise<Launched> {
   const opened: number[] = []
@@ -87,17 +88,20 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
   try {
     const { file, args, options, uid } = commandFor(spec, { label: scopeLabelFor(paths.lock) })
     const hasShim = needsStatus(spec.restart)
-    // The wrappers before the program would only end with the status 127. Root does not read a user's file.
+    // Check the program first, because the wrappers around it would only exit with status 127. Skip
+    // this if the service has a `user`, because root must not read that user's files.
     if (spec.user === undefined) await assertCanRun(spec, options.env['PATH'])
     await makeFifo(paths.fifo)
     using lock = await takeLock(paths.lock, clock)
     const log = open(paths.log, 'a')
-    // nginx and PHP open /dev/stderr by its name, which needs rights on the file. Its directory stays closed.
+    // nginx and PHP open /dev/stderr by name, which requires permission to access the log file. The log
+    // directory stays inaccessible to the user.
     if (uid !== undefined && isRoot()) fchownSync(log, uid, -1)
     const stdout = open(stdoutPath(spec, paths), 'a')
-    // HAProxy clears O_APPEND, and would write over the oldest lines. A written byte puts it at the end.
+    // HAProxy clears `O_APPEND`, and would then overwrite the oldest lines. Writing one byte moves the
+    // file offset to the end.
     if (spec.stdoutLog !== undefined) writeSync(stdout, '\n')
-    const fifo = open(paths.fifo, 'r+') // opening it only for writing would wait for a reader
+    const fifo = open(paths.fifo, 'r+') // Opening it write-only would block until there is a reader.
     if (hasShim) writeFileSync(paths.status, '', { mode: 0o600 })
     const stdio: (number | 'ignore' | 'pipe')[] = [
       'ignore',
@@ -108,7 +112,7 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
     ]
     const { fd } = spec.ready
     while (fd !== undefined && stdio.length < fd) stdio.push('ignore')
-    // The FIFO and the lock can have any number.
+    // This may renumber the FIFO and the lock, whose descriptor numbers don't matter.
     if (fd !== undefined) stdio.splice(fd, 0, open(paths.ready, 'w'))
     const [program = file, ...words] = [
       ...(hasShim ? shimCommand(paths.status) : []),
@@ -117,10 +121,11 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
       ...args,
     ]
     const child = spawn(program, words, { ...options, stdio })
-    if (child.pid === undefined) throw (await once(child, 'error'))[0] // `spawn` has failed
-    const stat = readProcess(child.pid) // a process that has died is still a zombie here
+    if (child.pid === undefined) throw (await once(child, 'error'))[0] // `spawn` failed.
+    // This works even if the process has exited, because it is still a zombie.
+    const stat = readProcess(child.pid)
     if (stat === undefined) {
-      await once(child, 'exit') // after a LaunchError, no new process may run
+      await once(child, 'exit') // Wait, because no new process may be running after a `LaunchError`.
       throw new Error('cannot read its state in /proc')
     }
     const identity = { pid: stat.pid, startTime: stat.startTime, bootId: bootId() }
@@ -132,18 +137,21 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
     const directory = spec.cwd === undefined ? '' : ` (in ${spec.cwd})`
     throw new LaunchError(`cannot start ${argvOf(spec)[0]}${directory}: ${messageOf(cause)}`, { cause })
   } finally {
-    for (const fd of opened) closeSync(fd) // the process has its own copies
+    for (const fd of opened) closeSync(fd) // The child process has its own copies.
   }
 }
 
-/** The file for the standard output: the log, or a log of its own. */
+/**
+ * Returns the path of the file that receives a service's standard output, which is its main log unless
+ * `stdoutLog` is set.
+ */
 export function stdoutPath({ stdoutLog }: ServiceSpec, { log }: ServicePaths): string {
   return stdoutLog === undefined ? log : join(dirname(log), `${stdoutLog.name}.log`)
 }
 
 /**
- * Checks that the service's program exists, and the interpreter in its `#!` line. The kernel reports "no such file"
- * for both.
+ * Throws unless both the service's program and the interpreter in its `#!` line exist. This gives a
+ * clearer message than the kernel, which reports "no such file" in both cases.
  */
 async function assertCanRun(spec: ServiceSpec, searchPath = '/usr/bin:/bin'): Promise<void> {
   const [name] = argvOf(spec)
@@ -152,7 +160,7 @@ async function assertCanRun(spec: ServiceSpec, searchPath = '/usr/bin:/bin'): Pr
   const found = folders.map(folder => resolve(cwd, folder, name)).filter(path => existsSync(path))
   const [program] = found
   if (program === undefined) throw new Error('there is no such program (ENOENT)')
-  if (found.length > 1) return // the first one that may be executed runs
+  if (found.length > 1) return // Skip the checks, because the first executable match will be used.
   accessSync(program, constants.X_OK)
   const text = await readRegularFile(program, SCRIPT_BYTES_MAX).catch(() => '')
   const [, interpreter] = /^#![ \t]*([^ \t\n]{1,255})/.exec(text) ?? []

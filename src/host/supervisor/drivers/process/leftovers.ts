@@ -1,8 +1,10 @@
 /**
- * Finds all processes of an instance, also those that have left its session and lost their parent. They are in its scope.
- * Without one, they carry a mark:
- * the soft value of RLIMIT_LOCKS, which Linux has ignored since 2.4.25. Unlike a variable or an open file, a limit
- * survives all that a daemon does. Unlike a cgroup, it needs no rights (docs/decisions/0063).
+ * Finds all processes of an instance, including those that have left its session and lost their parent.
+ * If the instance has a systemd scope, they are all in that scope.
+ *
+ * Otherwise, they are identified by a *mark*: a unique soft limit for RLIMIT_LOCKS, which Linux has
+ * ignored since 2.4.25. Unlike an environment variable or an open file, a resource limit survives
+ * daemonizing. Unlike a cgroup, it requires no privileges (docs/decisions/0063).
  */
 import { createHash } from 'node:crypto'
 import { closeSync, constants, existsSync, openSync, readFileSync, readSync, statSync } from 'node:fs'
@@ -22,41 +24,58 @@ import { findScopes, hasSlices, killScopes } from './slices.ts'
 /** A process can fork during a search, so the search repeats until it finds nothing new. */
 const SEARCHES_MAX = 10
 
-/** Returns the label of the scopes of the service with this lock file. Two agents of one host have different ones. */
+/**
+ * Returns the label for the systemd scopes of the service that has this lock file. It includes a hash
+ * of the path, so that two agents on one host use different labels.
+ */
 export function scopeLabelFor(lockPath: string): string {
   return `${basename(lockPath, '.lock')}-${createHash('sha256').update(lockPath).digest('hex').slice(0, 6)}`
 }
 
-/** Returns the mark of the service with this lock file. It is the same for each agent. Undefined if the file is missing. */
+/**
+ * Returns the RLIMIT_LOCKS value that marks the processes of the service that has this lock file, or
+ * undefined if the file is missing. The value stays the same across restarts of the agent.
+ */
 export function markFor(lockPath: string): number | undefined {
   const file = statSync(lockPath, { throwIfNoEntry: false })
   if (file === undefined) return undefined
   return createHash('sha256').update(`${file.dev} ${file.ino} ${lockPath}`).digest().readUIntBE(0, 6)
 }
 
-/** Returns a command prefix that marks a command. It is empty where `prlimit` does not work. */
+/**
+ * Returns a command prefix that runs a command with the service's RLIMIT_LOCKS mark. The prefix is
+ * empty if `prlimit` doesn't work on this host.
+ */
 export function withMark(lockPath: string): string[] {
   const prefix = [systemProgram('prlimit'), `--locks=${markFor(lockPath)}:`, '--']
   return isWorkingPrefix(prefix) ? prefix : []
 }
 
+/**
+ * Returns a process's soft RLIMIT_LOCKS value, which identifies its service. Returns undefined if the
+ * limit is unlimited or the process is gone.
+ */
 export function markOf(pid: number): number | undefined {
   const limits = readProc('', () => readFileSync(`/proc/${pid}/limits`, 'utf8'))
   const digits = /^Max file locks +(\d+)/m.exec(limits)?.[1]
   return digits === undefined ? undefined : Number(digits)
 }
 
-/** Kills the processes that an ended instance has left. */
+/** Kills the processes that an instance left behind when it exited. */
 export function killLeftovers(
   { application }: ServiceSpec,
   paths: { readonly lock: string; readonly fifo: string },
 ): void {
   killScopes(findScopes({ application, label: scopeLabelFor(paths.lock) }))
   if (application === undefined || !hasSlices()) killMarked(markFor(paths.lock))
-  if (existsSync(paths.lock)) killLockHolders(paths) // `su` and `sudo` can reset the limits
+  // `su` and `sudo` can reset the limit that serves as the mark.
+  if (existsSync(paths.lock)) killLockHolders(paths)
 }
 
-/** Reads a file of each process on this host. */
+/**
+ * Kills every process that has the given mark. This is slow, because it reads a /proc file for each
+ * process on the host.
+ */
 function killMarked(mark: number | undefined): void {
   if (mark === undefined) return
   const killed = new Set<number>()
@@ -68,9 +87,12 @@ function killMarked(mark: number | undefined): void {
   }
 }
 
-/** Kills the processes that hold the service's lock, which children inherit. @returns their pids */
+/**
+ * Kills the processes that hold the service's lock, which child processes inherit. Returns their pids.
+ */
 export function killLockHolders(paths: { readonly lock: string; readonly fifo: string }): number[] {
-  // The search reads all open files of this host. Whoever has inherited the lock has the FIFO, too.
+  // Searching for lock holders reads every open file on the host, so skip it if the FIFO has no writer.
+  // A process that inherited the lock also inherited the FIFO.
   const pids = hasWriter(paths.fifo) ? lockHolders(paths.lock) : []
   kill(pids)
   return pids
@@ -81,7 +103,7 @@ function kill(pids: readonly number[]): void {
     if (identity !== undefined) signalProcess(identity, 'SIGKILL')
 }
 
-/** False only if the FIFO is known to have no writer. */
+/** Returns true unless the FIFO is known to have no writer. */
 function hasWriter(fifo: string): boolean {
   try {
     const fd = openSync(fifo, constants.O_RDONLY | constants.O_NONBLOCK)

@@ -45,11 +45,15 @@ import { StopSignal } from './stop-signal.ts'
  */
 const PATH_BYTES_MAX = 96
 const CHILDREN_POLL_MS = 50
-/** The search for leftovers waits this long, so that the balancers first learn of the end. */
+/**
+ * The delay before searching for leftover processes, so that the load balancers learn about the exit
+ * first.
+ */
 const LEFTOVERS_WAIT_MS = 100
 /**
- * A launch forks several times, and each fork stops the agent. With 100 at once, it would answer nobody for seconds,
- * and other hosts would replace its replicas. HAProxy does not wait here.
+ * Limits how many services are launched at once. A launch forks several times, and each fork blocks the
+ * agent. With 100 launches at once, the agent would be unresponsive for seconds, and other hosts would
+ * replace its replicas. HAProxy bypasses this queue.
  */
 const launches = new JobQueue(2)
 const READY_BYTES_MAX = 2 ** 20
@@ -57,8 +61,8 @@ const END = '.ended'
 const ENGINE_TIME = '.log.engine-time'
 
 /**
- * Runs one service as a process that survives the agent. The next agent finds the process by
- * its record, or by the lock file that the process has locked (docs/decisions/0002).
+ * Runs one service as a process that outlives the agent. The next agent finds the process through its
+ * record, or through the lock file that the process holds (docs/decisions/0002).
  */
 export class ProcessRuntime implements Runtime {
   missedEnd: ServiceReason | undefined
@@ -66,7 +70,9 @@ export class ProcessRuntime implements Runtime {
   readonly #paths: ServicePaths
   readonly #deps: Deps
   readonly #events: RuntimeEvents
-  /** Throws if the service must not start on its volumes. */
+  /**
+   * Prepares the service's volumes for a start. Throws if the service isn't allowed to start with them.
+   */
   readonly #openVolumes: (spec: ServiceSpec) => Promise<void>
   readonly #recordFile: RecordFile
   readonly #tail: LogTail
@@ -76,12 +82,12 @@ export class ProcessRuntime implements Runtime {
   #child: ChildProcess | undefined
   #watch: DeathWatch | undefined
   /**
-   * The last stop signal that was sent to the process. After a stop signal, the process may end before
-   * its children do.
+   * The last stop signal that was sent to the process. After a stop signal, the main process may exit
+   * before its children do.
    */
   #stopSignal: StopSignal | undefined
   #childrenTimer: Timer | undefined
-  /** True from the end of a process until its last children are killed. */
+  /** True from the exit of the main process until its remaining children have been killed. */
   #mayHaveLeftovers = false
   #isReleased = false
 
@@ -111,7 +117,8 @@ export class ProcessRuntime implements Runtime {
       return this.#adopt(record)
     if (record !== undefined)
       this.#deps.log.info({ pid: record.pid }, 'a service exited while the agent was down')
-    // After a recorded process has ended, a holder of the lock is a leftover, unless it is a new HAProxy.
+    // If the recorded process has exited, any process that holds the lock is a leftover child, unless
+    // it is a new HAProxy process.
     const mayBeUnrecorded = record === undefined || this.#spec.keepWhenChanged === true
     const holder = mayBeUnrecorded ? await this.#lockHolder() : undefined
     if (holder !== undefined) return this.#adopt(holder)
@@ -127,7 +134,7 @@ export class ProcessRuntime implements Runtime {
   }
 
   async start(spec: ServiceSpec, signal: AbortSignal): Promise<Instance> {
-    this.#tail.finish() // an instance that ended while no agent ran may have left half a line
+    this.#tail.finish() // An instance that exited while no agent ran may have left a partial line.
     this.#killLeftovers()
     if (spec.mounts?.length) await this.#openVolumes(spec)
     if (spec.before !== undefined)
@@ -150,7 +157,7 @@ export class ProcessRuntime implements Runtime {
     try {
       text = await readRegularFile(this.#paths.ready, READY_BYTES_MAX)
     } catch {
-      // somebody has deleted the file, or the service has filled it
+      // The file was deleted, or the service wrote too much to it.
     }
     const problem = `nothing was written to file descriptor ${this.#spec.ready.fd}`
     return text.includes('\n') ? undefined : problem
@@ -158,7 +165,8 @@ export class ProcessRuntime implements Runtime {
 
   signal(signal: NodeJS.Signals, to: 'main' | 'all'): boolean {
     if (this.#process === undefined) return false
-    // The next agent must not take the status after a stop for the end of a job.
+    // Clear the status file, so that the next agent doesn't mistake this stop for the service finishing
+    // by itself.
     if (this.#process.shim !== undefined) takeStatus(this.#paths.status)
     this.#stopSignal = new StopSignal(this.#process, signal, to)
     return this.#stopSignal.send()
@@ -193,8 +201,8 @@ export class ProcessRuntime implements Runtime {
     this.#childrenTimer?.cancel()
     this.#child?.removeAllListeners('exit').unref()
     await this.#recordFile.close()
-    this.#tail.close() // the log stays for `muster logs`
-    this.#stdoutTail?.finish() // it is not watched, so its last lines have no time yet
+    this.#tail.close() // The log file is kept for `muster logs`.
+    this.#stdoutTail?.finish() // This log isn't watched, so its last lines have no timestamp yet.
     this.#stdoutTail?.close()
     this.#killLeftovers()
     if (!remove) return
@@ -209,7 +217,7 @@ export class ProcessRuntime implements Runtime {
   async #lockHolder(): Promise<ProcessRecord | undefined> {
     if (!existsSync(this.#paths.lock)) return undefined
     using lock = await lockFile(this.#paths.lock)
-    if (lock !== undefined) return undefined // the lock was free, so no process runs
+    if (lock !== undefined) return undefined // The lock was free, so no process is running.
     const leaders = lockHolders(this.#paths.lock)
       .flatMap(pid => readProcess(pid) ?? [])
       .filter(({ pid, session }) => session === pid)
@@ -219,7 +227,10 @@ export class ProcessRuntime implements Runtime {
     return main && { ...recordOf(this.#spec, main), shim }
   }
 
-  /** Returns how a process has ended while no agent ran, if its shim has noted that. */
+  /**
+   * Returns how a process exited while no agent was running, if its shim recorded the exit status.
+   * Returns undefined if that status is out of date, for example after a reboot.
+   */
   #missedEndOf(record: ProcessRecord): ServiceReason | undefined {
     const status = takeStatus(this.#paths.status)
     const isCurrent = record.shim?.bootId === bootId() && record.mustRestart !== true
@@ -241,14 +252,17 @@ export class ProcessRuntime implements Runtime {
     return { instance: this.#instanceOf(record), wasReady, outdatedSpec, port, mustRestart }
   }
 
-  /** Watches for the end of a process that is not this agent's child. Only the parent gets the exit status. */
+  /**
+   * Watches for the exit of a process that isn't this agent's child. Its exit status will be unknown,
+   * because only the parent receives it.
+   */
   #watchWithoutStatus(identity: ProcessIdentity): void {
     const onDeath = () => this.#onExit({ code: 'exited', status: undefined })
     this.#watch = new DeathWatch(identity, this.#paths.fifo, this.#deps.clock, onDeath)
   }
 
   /**
-   * Handles the end of the shim.
+   * Handles the exit of the shim.
    * @param shimStatus the shim's exit status, which is a copy of the service's. Undefined if the shim
    *   was adopted or killed
    */
@@ -259,9 +273,9 @@ export class ProcessRuntime implements Runtime {
   }
 
   /**
-   * Handles the end of the main process. During a stop, its children may get the rest of `stop.timeout`
-   * to end. They need that time if the main process is a wrapper, such as a shell or `npm start`,
-   * because the stop signal kills a wrapper at once.
+   * Handles the exit of the main process. During a stop, its children may get the rest of
+   * `stop.timeout` to exit. They need that time if the main process is a wrapper such as a shell or
+   * `npm start`, because the stop signal kills a wrapper immediately.
    */
   #onExit(reason: ServiceReason): void {
     try {
@@ -270,18 +284,21 @@ export class ProcessRuntime implements Runtime {
         return
       }
     } catch {
-      // `#end` signals again, and logs the failure
+      // `#end` sends a signal again, and logs the error if that fails too.
     }
     this.#end(reason)
   }
 
-  /** Kills the remaining children, because they may use the port. Then reports the end. */
+  /**
+   * Kills the remaining child processes, because they may still be using the port, and then reports the
+   * exit.
+   */
   #end(reason: ServiceReason): void {
     const ended = this.#process
     if (ended === undefined || this.#isReleased) return
     this.#process = undefined
     this.#child = undefined
-    // The balancer looks after HAProxy's processes itself.
+    // The load balancer manages HAProxy's processes itself.
     this.#mayHaveLeftovers = this.#spec.keepWhenChanged !== true
     let cause = reason
     try {
@@ -308,9 +325,8 @@ export class ProcessRuntime implements Runtime {
   }
 
   /**
-   * Kills children that have left the process group, as php-fpm does. They would keep serving the old
-   * version. The search can be slow, so it runs only after the end has been
-   * reported.
+   * Kills child processes that have left the process group, as php-fpm's do, because they would keep
+   * serving the old version. The search can be slow, so it only runs after the exit has been reported.
    */
   #killLeftovers(): void {
     if (!this.#mayHaveLeftovers) return
@@ -329,8 +345,8 @@ export class ProcessRuntime implements Runtime {
 }
 
 /**
- * Maps the key of each service that has a record to its owner. The services may have ended.
- * The owner is undefined if the record is damaged.
+ * Returns a map from the key of each recorded service to its owner, including services that have
+ * exited. The owner is undefined if the record is damaged.
  */
 export function recordedOwners(stateDir: string): Map<string, Owner | undefined> {
   const files = readdirSync(stateDir)
@@ -339,13 +355,17 @@ export function recordedOwners(stateDir: string): Map<string, Owner | undefined>
   const owners = new Map(
     keysWith('.json').map(key => [key, readRecord(join(stateDir, `${key}.json`))?.owner]),
   )
-  // A killed agent may have started a container, but not saved its record. A service that has ended has none.
+  // Some services have no record file: those that have exited, and containers whose agent was killed
+  // before it could save the record.
   for (const key of [...keysWith(ENGINE_TIME), ...keysWith(END)])
     owners.set(key, owners.get(key) ?? 'configuration')
   return owners
 }
 
-/** @throws StateDirError if a path is too long */
+/**
+ * Returns the paths of all files that belong to the instance with this key.
+ * @throws StateDirError if the FIFO's path would be too long
+ */
 export function pathsOf(key: string, stateDir: string, runDir: string): ServicePaths {
   const fifo = join(runDir, `${key}.fifo`)
   if (Buffer.byteLength(fifo) > PATH_BYTES_MAX)

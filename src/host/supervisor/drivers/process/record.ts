@@ -22,10 +22,13 @@ import {
 import type { PublishedPort } from '../../container-schema.ts'
 import type { RuntimeDeps } from '../../runtime.ts'
 
-/** Describes a process to the next agent, which can be another version of Muster. */
+/**
+ * The saved description of a running process. It is read by the next agent, which may be a different
+ * version of Muster.
+ */
 export interface ProcessRecord extends ProcessIdentity {
   readonly version: 1
-  /** The owner of the service. `RecordFile` adds it. */
+  /** The owner of the service. `RecordFile` fills it in when it saves the record. */
   readonly owner?: Owner | undefined
   readonly specHash: string
   readonly ready: boolean
@@ -33,31 +36,31 @@ export interface ProcessRecord extends ProcessIdentity {
   readonly stopSignal: ServiceSpec['stop']['signal']
   readonly stopTimeoutMs: number
   readonly serves: ServiceEndpoint | null
-  /** The port that the instance got for `port: auto`. */
+  /** The port that was assigned to the instance for `port: auto`. */
   readonly port?: number | undefined
   /**
    * The port of a service with `register`. It is saved separately, because the service may have no pool.
    */
   readonly registeredPort?: number | undefined
   readonly published?: ServiceSpec['published']
-  /** The volumes that it writes to. */
+  /** The volumes that the process writes to. */
   readonly volumes?: readonly string[] | undefined
   readonly ephemeral?: readonly string[] | undefined
-  /** True if an operator has asked for a new instance. */
+  /** True if an operator has requested a restart of this instance. */
   readonly mustRestart?: boolean
   /** The shim: the parent shell that saves the exit status. See `shim.ts`. */
   readonly shim?: ProcessIdentity | undefined
-  /** The process is the main process of a container. */
+  /** True if the process is the main process of a container. */
   readonly isContainer?: boolean
   /**
-   * The id of the container. With it and `containerIp`, the next agent can adopt the container even
-   * while the engine does not answer.
+   * The container's ID. Together with `containerIp`, it lets the next agent adopt the container even
+   * while Docker isn't responding.
    */
   readonly containerId?: string | undefined
   readonly containerIp?: string | undefined
 }
 
-/** The pause before the next try after a failed write, for example on a full disk. */
+/** The delay before retrying a failed write, for example on a full disk. */
 const RETRY_MS = 5_000
 
 /** The file from which the next agent learns about a running service. */
@@ -77,7 +80,7 @@ export class RecordFile {
     this.#log = log
   }
 
-  /** @returns undefined if there is no valid record */
+  /** Reads the record. Returns undefined if the file is missing or invalid. */
   read(): ProcessRecord | undefined {
     try {
       return parseRecord(readFileSync(this.#path, 'utf8'))
@@ -92,8 +95,8 @@ export class RecordFile {
   }
 
   /**
-   * Writes the file in the background, and tries again until it can. If `record` is undefined, deletes
-   * the file.
+   * Writes the record in the background, retrying until the write succeeds. If `record` is undefined,
+   * deletes the file instead.
    */
   save(record: ProcessRecord | undefined): void {
     if (JSON.stringify(record) === JSON.stringify(this.#latest)) return
@@ -101,14 +104,14 @@ export class RecordFile {
     this.#saving = this.#saving.then(() => this.#write(record))
   }
 
-  /** Waits for the current write, then stops trying again. */
+  /** Waits for the current write to finish, and cancels any pending retry. */
   async close(): Promise<void> {
     await this.#saving
     this.#retry?.cancel()
   }
 
   async #write(record: ProcessRecord | undefined): Promise<void> {
-    if (record !== this.#latest) return // the next write has a newer record
+    if (record !== this.#latest) return // A write with a newer record is already queued.
     const isRetry = this.#retry !== undefined
     this.#retry?.cancel()
     this.#retry = undefined
@@ -126,15 +129,15 @@ export class RecordFile {
 }
 
 /**
- * Returns true if the recorded instance runs as a container, and false if it runs as a process. Returns
- * undefined if it has ended, or if there is no record.
+ * Returns true if the recorded instance is running as a container, and false if it is running as a
+ * process. Returns undefined if it has exited, or if there is no record.
  */
 export function isContainerRunning(path: string): boolean | undefined {
   const record = readRecord(path)
   return record !== undefined && isAlive(record) ? record.isContainer === true : undefined
 }
 
-/** @returns undefined if there is no valid record */
+/** Reads a record file. Returns undefined if the file is missing or invalid. */
 export function readRecord(path: string): ProcessRecord | undefined {
   try {
     return parseRecord(readFileSync(path, 'utf8'))
@@ -163,12 +166,12 @@ export function recordOf(spec: ServiceSpec, identity: ProcessIdentity): ProcessR
 }
 
 /**
- * Checks whether a recorded process is outdated. Returns undefined if it was started with `spec`.
- * Otherwise returns its old specification, as far as the record contains it.
+ * Returns undefined if the recorded process was started with `spec`. Otherwise the process is outdated,
+ * and this returns as much of its old spec as can be reconstructed from the record.
  */
 export function outdatedSpecOf(spec: ServiceSpec, record: ProcessRecord): ServiceSpec | undefined {
   const { specHash, stopSignal, stopTimeoutMs, serves, port, registeredPort } = record
-  // The hash does not include the port.
+  // Compare the port separately, because the spec's hash doesn't include it.
   const isSamePort = spec.hasAutoPort
     ? port !== undefined
     : serves?.port === endpointOf(spec)?.port && (registeredPort ?? spec.port) === spec.port
@@ -184,13 +187,13 @@ export function outdatedSpecOf(spec: ServiceSpec, record: ProcessRecord): Servic
   }
 }
 
-/** Checks the text of a record. @returns undefined if it is damaged */
+/** Parses and validates the JSON of a record. Returns undefined if it is damaged. */
 export function parseRecord(text: string): ProcessRecord | undefined {
   let value: unknown
   try {
     value = JSON.parse(text)
   } catch {
-    return undefined // for example, a power failure has cut the file
+    return undefined // For example, a power failure truncated the file.
   }
   const record = (value ?? {}) as Record<keyof ProcessRecord, unknown>
   const { version, pid, startTime, bootId, specHash, ready, stopSignal, stopTimeoutMs, serves } = record

@@ -1,7 +1,8 @@
 /**
- * Linux tells an exit status only to the parent, and the agent may be gone by then. So a service whose restart
- * depends on its status has a shim: a shell that is its parent, and writes the status into a file. The
- * service has its own session, so no signal for its group reaches the shim.
+ * Linux reports an exit status only to the parent process, and the agent may be gone by then. A service
+ * whose restart policy depends on its exit status therefore runs under a shim: a parent shell that
+ * writes the status to a file. The service has its own session, so signals sent to its process group
+ * don't reach the shim.
  */
 import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
@@ -14,9 +15,9 @@ import type { ServiceReason } from '../../reason.ts'
 import type { ServiceSpec } from '../../spec.ts'
 
 /**
- * The part of the script that lets the shim survive signals.
- * `pkill -f app` also finds the shim, because its command line contains the service's command.
- * So the shim catches these signals. It must not ignore them, because the service would inherit that.
+ * The part of the script that lets the shim survive signals. It is needed because `pkill -f app` also
+ * matches the shim, whose command line contains the service's command. The shim catches these signals
+ * rather than ignoring them, because the service would inherit an ignored signal.
  */
 const SURVIVE = 'trap : HUP INT QUIT ABRT USR1 USR2 PIPE ALRM TERM'
 /**
@@ -25,8 +26,8 @@ const SURVIVE = 'trap : HUP INT QUIT ABRT USR1 USR2 PIPE ALRM TERM'
  */
 const SHIM = `${SURVIVE}; exec <&2 2>/dev/null; (exec "$@" 2>&1); s=$?; [ -e "$0" ] && echo $s >"$0"; exit $s`
 /**
- * The script of the shim's child. It sends its pid to the agent, waits for the response, and only then
- * runs the program. So the agent can identify even a program that ends at once.
+ * The script of the shim's child. It sends its pid to the agent, and waits for a response before it
+ * runs the program. This lets the agent identify even a program that exits immediately.
  */
 const GREET = 'echo $$ >&0 && (read -r go) && exec "$@" </dev/null'
 
@@ -41,7 +42,7 @@ export function shimCommand(statusPath: string): string[] {
 /**
  * Completes the handshake with the shim's child, which then runs the program.
  * @returns the identity of the program's process
- * @throws if the handshake fails. Then the program does not run
+ * @throws if the handshake fails, in which case the program isn't run
  */
 export async function startUnderShim(shim: ChildProcess): Promise<ProcessIdentity> {
   const socket = shim.stderr as Socket
@@ -58,7 +59,10 @@ export async function startUnderShim(shim: ChildProcess): Promise<ProcessIdentit
   throw new Error('setsid failed. It is provided by the util-linux package')
 }
 
-/** Reads and deletes the shim's file. @returns undefined if it has no status */
+/**
+ * Reads the exit status from the shim's status file, and deletes the file. Returns undefined if the
+ * file is missing or has no status.
+ */
 export function takeStatus(path: string): number | undefined {
   try {
     const text = readFileSync(path, 'utf8')
@@ -70,11 +74,11 @@ export function takeStatus(path: string): number | undefined {
 }
 
 /**
- * Converts the status that the shim has written to the reason for the end. A shell reports a signal as
- * 128 plus the signal's number, so 143 can be a real exit status or SIGTERM. If `restart.success` or
- * `restart.stop_on` lists one of the two meanings, that meaning is used. Otherwise the end counts as a
- * failure.
- * @param wasSignalled true if the agent has told the process to stop
+ * Converts the status that the shim wrote to the reason for the exit. A shell reports a signal as 128
+ * plus the signal's number, so 143 can mean either a real exit status or SIGTERM. If `restart.success`
+ * or `restart.stop_on` lists one of the two meanings, that meaning is used. Otherwise, the exit counts
+ * as a failure.
+ * @param wasSignalled true if the agent told the process to stop
  */
 export function reasonFromShim(
   status: number | undefined,

@@ -1,6 +1,7 @@
 /**
- * Each application has a slice of systemd, and each of its commands has a scope in it (docs/decisions/0072). A process
- * cannot leave its scope. The limits are in `packaging/systemd`. This file reads cgroups of version 1 and 2.
+ * Each application has a systemd slice, and each of its commands runs in a scope within that slice
+ * (docs/decisions/0072). A process can't leave its scope. The limits are defined in
+ * `packaging/systemd`. This file supports both cgroups v1 and v2.
  */
 import { spawnSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
@@ -11,19 +12,31 @@ import { hasLimits, type ServiceSpec } from '../../spec.ts'
 
 const CGROUPS = '/sys/fs/cgroup'
 const ALL = 'muster.slice'
-/** The slice for the services of a host's own file that have a limit. No application has such a name. */
+/**
+ * The pseudo application name for the slice of services that are defined in the agent's configuration
+ * and have a resource limit. No real application can have this name.
+ */
 const OF_HOST = '_host'
-/** A share of the host's tasks: about 1,100 for each GB of memory. It is systemd's default, so a container has it, too. */
+/**
+ * The default task limit of a scope, as a share of the host's maximum. It amounts to about 1,100 tasks
+ * per GB of memory. This is systemd's default, so containers get the same limit.
+ */
 const TASKS_MAX = '15%'
 const SYSTEMD_MS = 10_000
 
-/** True if this process can make scopes: it is root, systemd runs, and Muster's units are installed. */
+/**
+ * Returns true if this process can create systemd scopes, which requires that it runs as root, that
+ * systemd is running, and that Muster's units are installed.
+ */
 export function hasSlices(): boolean {
   const isInstalled = (folder: string) => existsSync(`${folder}/systemd/system/${ALL}`)
   return isRoot() && existsSync('/run/systemd/system') && ['/usr/lib', '/etc'].some(isInstalled)
 }
 
-/** A `-` in a slice's name would nest it, so `shop-staging` would be inside `shop`. */
+/**
+ * Returns the name of an application's slice. Hyphens are replaced, because systemd uses them to nest
+ * slices, so `shop-staging` would end up inside `shop`.
+ */
 export function sliceOf(application: string): string {
   return `muster-${application.replaceAll('-', '_')}.slice`
 }
@@ -33,9 +46,11 @@ export function getsScope(spec: ServiceSpec): boolean {
 }
 
 /**
- * Returns a command prefix that moves a process into a new scope. It keeps its pid, its parent and its open files.
- * @param label a part of the scope's name, for `findScopes`
- * @param cpuWeight its share beside the other scopes of the application, which have 100
+ * Returns a command prefix that runs a command in a new systemd scope, or an empty list if the service
+ * doesn't get a scope. The process keeps its pid, its parent and its open files.
+ * @param label becomes part of the scope's name, so that `findScopes` can find it
+ * @param cpuWeight the scope's CPU share relative to the application's other scopes, which have a
+ *   weight of 100
  */
 export function inScope(spec: ServiceSpec, label: string, cpuWeight?: number): string[] {
   if (!getsScope(spec)) return []
@@ -47,7 +62,7 @@ export function inScope(spec: ServiceSpec, label: string, cpuWeight?: number): s
     ...withoutExpansion(),
     `--slice=${sliceOf(application)}`,
     `--unit=muster-${label}-${randomBytes(4).toString('hex')}.scope`,
-    `--description=${name}`, // the default is the command line, which each user could read
+    `--description=${name}`, // The default would expose the command line to every user.
     `--property=TasksMax=${pids_limit}`,
     ...(cpus === undefined ? [] : [`--property=CPUQuota=${Math.ceil(cpus * 100)}%`]),
     ...(cpuWeight === undefined ? [] : [`--property=CPUWeight=${cpuWeight}`]),
@@ -55,7 +70,10 @@ export function inScope(spec: ServiceSpec, label: string, cpuWeight?: number): s
   ]
 }
 
-/** Returns the paths of the scopes that `inScope` has made, such as `muster.slice/muster-shop.slice/NAME.scope`. It finds no container. */
+/**
+ * Returns the paths of the matching scopes that `inScope` created, such as
+ * `muster.slice/muster-shop.slice/NAME.scope`. The scopes of containers aren't included.
+ */
 export function findScopes(wanted: { application?: string | undefined; label?: string }): string[] {
   if (!hasSlices()) return []
   const { application, label } = wanted
@@ -67,21 +85,25 @@ export function findScopes(wanted: { application?: string | undefined; label?: s
 }
 
 /**
- * Kills all processes of these scopes, also those that fork meanwhile.
- * @returns false if none was left
+ * Kills all processes in these scopes, including any that are forked in the meantime.
+ * @returns false if the scopes had no processes
  */
 export function killScopes(scopes: readonly string[]): boolean {
   const units = scopes.filter(scope => pidsOf(scope).length > 0).map(scope => basename(scope))
   if (units.length === 0) return false
   const options = { timeout: SYSTEMD_MS, env: {} }
   const { status } = spawnSync(systemProgram('systemctl'), ['kill', '--signal=KILL', ...units], options)
-  // It fails if a scope has just ended, and while systemd restarts.
+  // `systemctl` fails if a scope has just ended or systemd is restarting, so kill the processes
+  // directly.
   if (status !== 0)
     for (const pid of scopes.flatMap(pidsOf)) readProc(false, () => process.kill(pid, 'SIGKILL'))
   return true
 }
 
-/** Pauses or continues all processes of these scopes. They can still be killed. Without version 2, nothing happens. */
+/**
+ * Freezes or thaws all processes in these scopes. Frozen processes can still be killed. Does nothing
+ * without cgroups v2.
+ */
 export function setFrozen(scopes: readonly string[], isFrozen: boolean): void {
   for (const scope of scopes)
     whileThere(undefined, () =>
@@ -89,7 +111,10 @@ export function setFrozen(scopes: readonly string[], isFrozen: boolean): void {
     )
 }
 
-/** Returns the scope of a process or a container. Undefined if it is in no slice of Muster. */
+/**
+ * Returns the scope that a process or container runs in, or undefined if it isn't in one of Muster's
+ * slices.
+ */
 export function scopeOf(pid: number): string | undefined {
   return /:\/(muster\.slice\/[^/\n]+\/[^/\n]+\.scope)$/m.exec(readText(`/proc/${pid}/cgroup`))?.[1]
 }
@@ -98,7 +123,10 @@ export function pidsOf(scope: string): number[] {
   return (readText(`${treeOf()}/${scope}/cgroup.procs`).match(/^[1-9]\d*/gm) ?? []).map(Number)
 }
 
-/** Returns the bytes of a scope that the kernel cannot drop, also those in a tmpfs or in swap. Undefined if it does not count them. */
+/**
+ * Returns the bytes of memory that a scope uses and that the kernel can't reclaim, including tmpfs and
+ * swap. Returns undefined if the kernel doesn't track the scope's memory.
+ */
 export function memoryOf(scope: string): number | undefined {
   const read = (file: string) => readText(`${treeOf('memory')}/${scope}/memory.${file}`)
   const stat = read('stat')
@@ -109,7 +137,12 @@ export function memoryOf(scope: string): number | undefined {
   return bytesOf('(?:anon|rss)') + bytesOf('shmem') + ofKernel + inSwap
 }
 
-/** Returns the CPU time of an application's slice since its start, and its memory. Undefined without a slice. @param bytesOf counts where the kernel does not */
+/**
+ * Returns the total CPU time that an application's slice has used, and its current memory usage. Both
+ * are undefined if the application has no slice.
+ * @param bytesOf measures the memory of the given processes. It is the fallback if the kernel doesn't
+ *   track a scope's memory
+ */
 export function readSliceUsage(
   application: string,
   bytesOf: (pids: readonly number[]) => number,
@@ -127,21 +160,28 @@ export function readSliceUsage(
   }
 }
 
-/** Counts the processes and threads of a slice or a scope. Undefined if the kernel does not count them, and so does not limit them. */
+/**
+ * Counts the processes and threads in a slice or scope. Returns undefined if the kernel doesn't count
+ * them, in which case it doesn't limit them either.
+ */
 export function tasksOf(group: string): number | undefined {
   const text = readText(`${treeOf('pids')}/${group}/pids.current`)
   return text === '' ? undefined : Number(text)
 }
 
-/** True if an application has nearly all tasks that its slice allows. Then no build can run there. */
+/**
+ * Returns true if an application uses more than 90% of the tasks that its slice allows, which leaves no
+ * room for a build.
+ */
 export function isSliceFull(application: string): boolean {
   const slice = `${ALL}/${sliceOf(application)}`
   return (tasksOf(slice) ?? 0) > 0.9 * Number(readText(`${treeOf('pids')}/${slice}/pids.max`))
 }
 
 /**
- * Lists the slices and scopes in which the kernel has refused a new process or thread, and how often. Before Linux 6.11,
- * and with version 1, only the scope counts that. So the count ends with the scope.
+ * Lists the slices and scopes in which the kernel has refused to create a process or thread, and how
+ * often. Before Linux 6.11, and with cgroups v1, only the scope keeps this count, so it is lost when
+ * the scope is removed.
  */
 export function readRefusals(): { group: string; application: string | undefined; count: number }[] {
   return groupsIn(ALL).flatMap(slice => {
@@ -156,7 +196,10 @@ export function readRefusals(): { group: string; application: string | undefined
 
 let expansionOptions: string[] | undefined
 
-/** Newer versions of systemd replace `$NAME` in the arguments. Those before 254 do not, and do not know the option. */
+/**
+ * Returns the option that stops `systemd-run` from expanding `$NAME` in arguments. Returns an empty
+ * list before systemd 254, which doesn't expand them and doesn't know the option.
+ */
 function withoutExpansion(): string[] {
   if (expansionOptions !== undefined) return expansionOptions
   const option = '--expand-environment=no'
@@ -165,7 +208,11 @@ function withoutExpansion(): string[] {
   return (expansionOptions = status === 0 ? [option] : [])
 }
 
-/** Version 1 has a tree for each controller, and one in which systemd keeps track of processes. */
+/**
+ * Returns the mount point of the cgroup hierarchy for a controller. With cgroups v2, there is only one.
+ * With v1, each controller has its own, and the default is the hierarchy in which systemd tracks
+ * processes.
+ */
 function treeOf(controller?: 'pids' | 'memory'): string {
   if (existsSync(`${CGROUPS}/cgroup.controllers`)) return CGROUPS
   return `${CGROUPS}/${controller ?? (existsSync(`${CGROUPS}/unified`) ? 'unified' : 'systemd')}`
@@ -181,7 +228,10 @@ function readText(path: string): string {
   return whileThere('', () => readFileSync(path, 'utf8'))
 }
 
-/** systemd deletes an empty group at any time. A file that is open then gives ENODEV. */
+/**
+ * Calls `use`, and returns `fallback` if the cgroup no longer exists. systemd can delete an empty
+ * cgroup at any time, after which its open files fail with ENODEV.
+ */
 function whileThere<T>(fallback: T, use: () => T): T {
   try {
     return readProc(fallback, use)

@@ -13,9 +13,9 @@ import type { ServiceReason } from '../../reason.ts'
 const SHELL = /^([^\0]*\/)?(a|ba|da|k|mk|z)?sh\0/
 
 /**
- * Delivers a stop signal to a service's program, even if it runs behind a shell or `npm start`. No
- * process gets the signal twice from this class. Workers do not get it while their master lives, because
- * the master stops them in its own way.
+ * Delivers a stop signal to a service's program, even if the program was started by a shell or
+ * `npm start`. This class never signals a process twice. Worker processes aren't signaled while their
+ * master process is alive, because the master stops them in its own way.
  */
 export class StopSignal {
   readonly #main: ProcessIdentity
@@ -31,12 +31,12 @@ export class StopSignal {
     this.#isBehindShell = isShell(main.pid)
   }
 
-  /** @returns false if the service does not run */
+  /** Sends the signal. Returns false if the service isn't running. */
   send(): boolean {
     if (this.#isForAll) return signalGroup(this.#main, this.#signal)
     const members = this.#isBehindShell ? groupMembers(this.#main.pid) : []
     const programs = this.#behind(this.#main.pid, members)
-    // The shell comes first. Else it would go on with its next command.
+    // Signal the shell first, because it would otherwise continue with its next command.
     if (!signalProcess(this.#main, this.#signal)) return false
     for (const program of programs) this.#sendOnce(program)
     return true
@@ -44,15 +44,16 @@ export class StopSignal {
 
   /**
    * Sends the stop signal to the processes that have lost their parent. Call it after the main process
-   * has ended.
-   * @returns true if processes remain, and should get more time to end
+   * has exited.
+   * @returns true if some processes remain and should get more time to exit
    */
   passOn(end: ServiceReason): boolean {
     const hasHandledIt = end.code === 'exited' && end.status !== undefined && end.status < 128
     if (this.#signal === 'SIGKILL' || (hasHandledIt && !this.#isBehindShell && !this.#isForAll))
       return false
     const members = groupMembers(this.#main.pid)
-    if (members.some(({ pid }) => pid === this.#main.pid)) return false // another process has the pid now
+    // The pid has been reused by another process.
+    if (members.some(({ pid }) => pid === this.#main.pid)) return false
     const orphans = members.filter(({ parent }) => !members.some(({ pid }) => pid === parent))
     for (const orphan of this.#isForAll ? [] : orphans)
       for (const member of [orphan, ...this.#behind(orphan.pid, members)]) this.#sendOnce(member)
@@ -64,7 +65,8 @@ export class StopSignal {
    * nested shells. Otherwise returns an empty list.
    */
   #behind(pid: number, members: readonly ProcessStat[]): ProcessStat[] {
-    // A shell catches SIGINT without a `trap`, and waits: from a terminal, its child would have got it, too.
+    // A shell catches SIGINT even without a `trap`, but doesn't forward it, because it assumes that the
+    // terminal also sent the signal to its child.
     if (!isShell(pid) || (this.#signal !== 'SIGINT' && catches(pid, this.#signal))) return []
     const children = members.filter(({ parent }) => parent === pid)
     return children.flatMap(child => [child, ...this.#behind(child.pid, members)])

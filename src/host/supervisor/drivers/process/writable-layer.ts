@@ -1,16 +1,17 @@
 /**
- * A writable layer gives a process a folder of its own on top of files that it cannot change, as Docker does
- * for a container (docs/decisions/0059). Only root can enter the folder of a layer. It has:
+ * A writable layer gives a process its own writable directory on top of files that it can't change, as
+ * Docker does for a container (docs/decisions/0059). Only root can enter a layer's directory, which
+ * contains:
+ * - `current/app`: the application's files, as an overlay, or as a copy if overlayfs isn't available.
+ * - `current/home`: the process's HOME.
+ * - `current/tmp`: the process's TMPDIR, /tmp and /var/tmp.
+ * - `lower`, `files` and `work`: the overlay's directories. With a copy, `files` is a link to that
+ *   copy.
+ * - `data` (optional): hides the application's real data.
  *
- *     current/app    the files: an overlay, or a copy where overlayfs is missing
- *     current/home   HOME
- *     current/tmp    TMPDIR, /tmp and /var/tmp
- *     lower, files, work    the overlay's folders. With a copy, `files` is a link to it
- *     data           optional: hides the application's own data
- *
- * The process sees `current` in a mount namespace of its own, two levels above the layer. So all layers of an
- * application have the same path, and a process reaches only its own. That namespace also hides what a default
- * container hides (docs/decisions/0072).
+ * The process runs in its own mount namespace, where `current` appears two levels above the layer. All
+ * layers of an application therefore have the same path, but a process can only reach its own layer.
+ * The namespace also hides what a default container hides (docs/decisions/0072).
  */
 import { execFileSync } from 'node:child_process'
 import {
@@ -26,18 +27,25 @@ import { basename, dirname, resolve } from 'node:path'
 import { shellQuote, systemProgram } from '../../../../base/tools/index.ts'
 
 /**
- * The groups of writable layers. They have no names, and Debian does not give them away. The firewall knows a socket's
- * group. It refuses a cloud's metadata service from `firstWithoutMetadata` on, so it needs no list of releases or builds.
+ * The range of group IDs for writable layers. These groups have no names, and Debian doesn't allocate
+ * their IDs. The firewall can see a socket's group, and blocks the cloud metadata service for IDs from
+ * `firstWithoutMetadata` upward, so it doesn't need a list of releases or builds.
  */
 export const LAYER_GIDS = { first: 60_400, firstWithoutMetadata: 60_578, last: 61_183 }
 
-/** Each user can write into these folders of a host. */
+/** The host directories that every user can write to. */
 const TEMPORARY = ['/tmp', '/var/tmp', '/run/lock']
-/** Over D-Bus, systemd shows the command lines of all processes. It and cron would start a process outside of the layer. */
+/**
+ * The D-Bus directory is hidden because systemd exposes the command lines of all processes over D-Bus.
+ * Both systemd and cron could also be used to start a process outside the layer.
+ */
 const DBUS = '/run/dbus'
 const HIDDEN = ['/home', '/root', '/run/user', '/dev/mqueue', '/var/spool/cron', DBUS]
 const PHP_SESSIONS = '/var/lib/php/sessions'
-/** A share of the host's memory. Docker's 64 MB are too few for Chromium. */
+/**
+ * The size of /dev/shm, as a share of the host's memory. Docker's default of 64 MB is too small for
+ * Chromium.
+ */
 const SHM_SIZE = '25%'
 
 const MOUNT_MS = 30_000
@@ -46,22 +54,30 @@ const MOUNT = `mountpoint -q "$0/current/app" ||
 
 interface LayerUser {
   readonly uid: number
-  /** False if it may run a setuid program, such as `sendmail`. That one must write to the host's files. */
+  /**
+   * False if the process may run setuid programs such as `sendmail`, which need to write to the host's
+   * files.
+   */
   readonly noNewPrivileges: boolean
 }
 
 interface EnteredLayer {
-  /** A command prefix for root. */
+  /** The command prefix that enters the layer. It must be run as root. */
   readonly command: readonly string[]
   /**
-   * The process's primary group. Each layer has its own, because the kernel then keeps the processes of one
-   * layer from the memory, the variables and the folders of another (ptrace(2), "access mode checking").
+   * The process's primary group. Each layer has a different group, so that the kernel prevents one
+   * layer's processes from accessing the memory, environment variables and directories of another's
+   * (ptrace(2), "access mode checking").
    */
   readonly gid: number
   readonly env: { readonly HOME: string; readonly TMPDIR: string }
 }
 
-/** Returns what runs a command in a layer. Mounts the layer, as it must after a boot. @throws the errors of `mountLayer` */
+/**
+ * Returns the command prefix, group and environment variables needed to run a command in a layer. Also
+ * mounts the layer if necessary, as it is after a reboot.
+ * @throws any error from `mountLayer`
+ */
 export function enterLayer(path: string, user: LayerUser): EnteredLayer {
   const [layer, folder] = [realpathSync(path), resolve(path, '../..')]
   mountLayer(layer)
@@ -80,9 +96,10 @@ export function enterLayer(path: string, user: LayerUser): EnteredLayer {
 }
 
 /**
- * Mounts the overlay of a layer, unless it is mounted or a copy. systemd gives each agent a new mount namespace,
- * and an overlay must be mounted only once. So this mounts it in the namespace of process 1.
- * @throws an error with the words of `mount`
+ * Mounts a layer's overlay, unless it is already mounted or the layer is a copy. The overlay is mounted
+ * in the namespace of PID 1, because systemd gives each agent a new mount namespace and an overlay must
+ * only be mounted once.
+ * @throws an error that includes the error output of `mount`
  */
 export function mountLayer(layer: string): void {
   if (!existsSync(`${layer}/work`) || statSync(`${layer}/current/app`).dev !== statSync(layer).dev)
@@ -97,7 +114,10 @@ export function mountLayer(layer: string): void {
   }
 }
 
-/** Reads the /dev/shm of a process in a layer. Undefined if the process has ended, or has the folder of the host. */
+/**
+ * Returns the /dev/shm usage of a process in a layer. Returns undefined if the process has exited, or
+ * if it shares the host's /dev/shm.
+ */
 export function sharedMemoryOf(pid: number): { usedBytes: number; isFull: boolean } | undefined {
   try {
     const folder = `/proc/${pid}/root/dev/shm`
@@ -110,8 +130,9 @@ export function sharedMemoryOf(pid: number): { usedBytes: number; isFull: boolea
 }
 
 /**
- * Returns the folder with an application's sessions of PHP. They outlast a deploy, and Debian's timer deletes the
- * expired ones. Undefined if the host has no PHP, or if another user has taken the name.
+ * Returns the path of the directory for an application's PHP sessions, and creates its parent if
+ * necessary. The sessions survive a deploy, and Debian's timer deletes the expired ones. Returns
+ * undefined if PHP isn't installed, or if another user has already created the parent directory.
  */
 export function sessionsFolderOf(application: string): string | undefined {
   const all = `${PHP_SESSIONS}/muster`
@@ -121,9 +142,12 @@ export function sessionsFolderOf(application: string): string | undefined {
   return found?.isDirectory() && found.uid === 0 ? `${all}/${application}` : undefined
 }
 
-/** Returns the arguments of `mount` that hide the host and the neighbours. A folder with Muster's own state must stay. */
+/**
+ * Returns the arguments for the `mount` commands that hide the host and other applications from a
+ * process. A directory that contains the layer itself isn't hidden.
+ */
 function hidingMounts(layer: string, { uid, noNewPrivileges }: LayerUser): string[][] {
-  makeFolder(DBUS, 0o755) // apt may install D-Bus while the process runs
+  makeFolder(DBUS, 0o755) // Create it so it can be hidden, in case apt installs D-Bus later.
   const present = (...folders: string[]) =>
     folders.filter(folder => existsSync(folder) && !layer.startsWith(`${realpathSync(folder)}/`))
   const tmp = `${layer}/current/tmp`
@@ -134,20 +158,24 @@ function hidingMounts(layer: string, { uid, noNewPrivileges }: LayerUser): strin
     ...present(...HIDDEN).map(folder => [...fresh('tmpfs', 'ro,mode=755'), folder]),
     ...present(...TEMPORARY).map(folder => ['--bind', tmp, folder]),
     ...present(PHP_SESSIONS).map(folder => ['--bind', ownSessions(layer, uid) ?? tmp, folder]),
-    // This changes no other mount, so a disk that the operator has mounted for the application stays writable.
+    // The read-only remount only affects the root mount, so a disk that the operator has mounted for
+    // the application stays writable.
     ...(noNewPrivileges ? [['-o', 'remount,bind,ro', '/']] : []),
   ]
 }
 
 function ownSessions(layer: string, uid: number): string | undefined {
-  if (existsSync(`${layer}/data`)) return undefined // a build gets no data
+  if (existsSync(`${layer}/data`)) return undefined // Builds don't get access to the application's data.
   const folder = sessionsFolderOf(basename(dirname(dirname(layer))))
   if (folder === undefined || !makeFolder(folder, 0o700)) return undefined
   chownSync(folder, uid, 0)
   return folder
 }
 
-/** Returns false if the folder cannot be made. A full disk must not keep a service from starting. */
+/**
+ * Creates a directory, and returns false if that fails. It doesn't throw, because a full disk must not
+ * prevent a service from starting.
+ */
 function makeFolder(path: string, mode: number): boolean {
   try {
     mkdirSync(path, { recursive: true, mode })
