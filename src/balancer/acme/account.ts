@@ -9,8 +9,8 @@ export interface AcmeAccount {
 }
 
 /**
- * Derives the account from a secret. Balancers with the same secret have the same account. So each
- * of them can answer every challenge, and can complete the order of another one.
+ * Derives an ACME account from a secret. Load balancers with the same secret get the same account, so
+ * any of them can respond to a challenge or complete an order that another one started.
  */
 export function accountOf(secret: string): AcmeAccount {
   const scalar = Buffer.from(hkdfSync('sha256', secret, '', 'muster acme: account key', 32))
@@ -19,7 +19,7 @@ export function accountOf(secret: string): AcmeAccount {
   curve.setPrivateKey(scalar)
   const point = curve.getPublicKey() // the byte 4, then x and y
   const [x, y] = [point.toString('base64url', 1, 33), point.toString('base64url', 33)]
-  const publicKey = { crv: 'P-256', kty: 'EC', x, y } // RFC 7638 needs this order
+  const publicKey = { crv: 'P-256', kty: 'EC', x, y } // RFC 7638 requires the fields in this order
   const key = createPrivateKey({
     format: 'jwk',
     key: { ...publicKey, d: scalar.toString('base64url') },

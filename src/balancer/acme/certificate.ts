@@ -1,13 +1,13 @@
 import { createPrivateKey, X509Certificate } from 'node:crypto'
 
-/** A certificate for one host name. Times are in ms since 1970. */
+/** A certificate for one host name. Times are in milliseconds since the Unix epoch. */
 export interface Certificate {
   /**
-   * The text of the file for HAProxy. It has the certificate, its chain and its key. A comment in the
-   * first line names the `authority`.
+   * The contents of the PEM file for HAProxy: the certificate, its chain and its private key. A comment
+   * on the first line names the `authority`.
    */
   readonly pem: string
-  /** The URL of the authority's directory. */
+  /** The URL of the certificate authority's ACME directory. */
   readonly authority: string
   readonly fingerprint: string
   readonly startsAtMs: number
@@ -15,17 +15,21 @@ export interface Certificate {
   readonly renewAtMs: number
 }
 
-/** The size limit of a certificate's file. HAProxy's socket does not accept a longer one. */
+/** The maximum size of a certificate's PEM file. HAProxy's socket doesn't accept a larger file. */
 export const PEM_BYTES_MAX = 16_000
 
-/** Returns the text of a certificate's file: a comment with the authority, then the chain, then the key. */
+/**
+ * Returns the contents of a certificate's PEM file: a comment that names the certificate authority,
+ * then the chain, then the private key.
+ */
 export function pemOf(authority: string, chain: string, key: string): string {
   return `# authority: ${authority}\n${chain.trim()}\n${key.trim()}\n`
 }
 
 /**
- * Parses the text of a certificate's file.
- * @returns undefined unless `pem` has an authority, a certificate for `host`, and the matching key
+ * Parses the contents of a certificate's PEM file.
+ * @returns Undefined unless `pem` contains the authority comment, a certificate for `host`, and the
+ *   matching private key.
  */
 export function readCertificate(host: string, pem: string): Certificate | undefined {
   const [, authority] = /^# authority: (\S+)\n/.exec(pem) ?? []
@@ -34,8 +38,9 @@ export function readCertificate(host: string, pem: string): Certificate | undefi
   if (leaf.subjectAltName?.split(', ').includes(`DNS:${host}`) !== true) return undefined
   const [startsAtMs, endsAtMs] = [Date.parse(leaf.validFrom), Date.parse(leaf.validTo)]
   if (!(startsAtMs < endsAtMs)) return undefined
-  // The renewal is after 60 % to 67 % of the lifetime: Let's Encrypt advises two thirds, and jitter. The
-  // jitter comes from the certificate, so that all balancers compute the same time.
+  // Renew after 60 % to 67 % of the lifetime, because Let's Encrypt recommends two thirds with some
+  // jitter. The jitter is derived from the fingerprint, so that all load balancers compute the same
+  // time.
   const jitter = Number.parseInt(leaf.fingerprint256.slice(0, 5).replace(':', ''), 16) / 0xffff
   const renewAtMs = Math.round(startsAtMs + (endsAtMs - startsAtMs) * (2 / 3 - jitter / 15))
   return { pem, authority, fingerprint: leaf.fingerprint256, startsAtMs, endsAtMs, renewAtMs }
@@ -53,8 +58,9 @@ export function leafOf(pem: string): X509Certificate | undefined {
 }
 
 /**
- * True if an unbroken chain of signatures leads from a certificate to a trusted one.
- * @param trusted the results of `authoritiesIn`
+ * Returns true if the certificate has an unbroken chain of signatures to a trusted certificate
+ * authority.
+ * @param trusted The trusted certificates, as returned by `authoritiesIn`.
  */
 export function isSignedBy({ pem }: Certificate, trusted: readonly X509Certificate[]): boolean {
   const signs = (issuer: X509Certificate | undefined, certificate: X509Certificate) =>
@@ -71,7 +77,10 @@ export function isSignedBy({ pem }: Certificate, trusted: readonly X509Certifica
   }
 }
 
-/** Parses the certificates in PEM texts. Leaves out damaged texts. The public roots take 50 ms. */
+/**
+ * Parses the certificates in PEM strings, skipping any string that is malformed. Parsing the public
+ * root certificates takes 50 ms.
+ */
 export function authoritiesIn(pems: readonly string[]): X509Certificate[] {
   return pems.flatMap(pem => {
     try {
@@ -82,27 +91,35 @@ export function authoritiesIn(pems: readonly string[]): X509Certificate[] {
   })
 }
 
-/** Returns a short form of a certificate's fingerprint, so that those of all names fit into one request. */
+/**
+ * Returns a shortened fingerprint of a certificate, so that the fingerprints for all domains fit into
+ * one request.
+ */
 export function shortIdOf({ fingerprint }: Certificate): string {
   return fingerprint.replaceAll(':', '').slice(0, 16)
 }
 
-/** @throws if a certificate is damaged */
+/**
+ * Parses all the certificates in a PEM string.
+ * @throws If a certificate is malformed.
+ */
 function chainOf(pem: string): X509Certificate[] {
   const blocks = pem.match(/-----BEGIN CERTIFICATE-----.*?(?:-----END CERTIFICATE-----|$)/gs) ?? []
   return blocks.map(block => new X509Certificate(block))
 }
 
 /**
- * True if another balancer's certificate `other` should replace this balancer's certificate `own`. Given
- * the same two certificates, all balancers make the same choice.
+ * Returns true if `other`, a certificate from another load balancer, should replace this load
+ * balancer's certificate `own`. Given the same two certificates, all load balancers make the same
+ * choice.
  */
 export function shouldReplace(
   other: Certificate,
   own: Certificate | undefined,
   authority: string,
 ): boolean {
-  if (own === undefined) return true // one of another authority is better than the placeholder
+  // Even a certificate from a different authority is better than the placeholder.
+  if (own === undefined) return true
   if (other.authority !== authority) return false
   if (own.authority !== authority) return true
   if (other.startsAtMs !== own.startsAtMs) return other.startsAtMs > own.startsAtMs

@@ -7,7 +7,11 @@ const NO_ADDRESS = makeProblem('acme-no-address', '')
 
 const newState = () => new HostState('example.org', 'https://authority', 0)
 
-/** Lets all attempts of a week fail. @param code `crash`: the agent ends without a result. @returns their times */
+/**
+ * Makes every order attempt fail for a week.
+ * @param code why the attempts fail. With `crash`, the agent exits before it records a result.
+ * @returns the times of the attempts, in milliseconds
+ */
 function failForAWeek(state: HostState, code: OrderProblem['code'] | 'crash'): number[] {
   const times: number[] = []
   for (let atMs = state.nextOrderMs('other'); atMs < 7 * DAY; atMs = state.nextOrderMs('other')) {

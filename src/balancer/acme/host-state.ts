@@ -4,31 +4,41 @@ import type { OrderAttempt, SharedHost } from './shared-state.ts'
 
 const [SECOND, MINUTE, HOUR, DAY] = [1_000, 60_000, 3_600_000, 86_400_000]
 
-/** The pause after each failed attempt. Let's Encrypt allows five failures in an hour for each name. */
+/**
+ * The delay after each successive failed attempt. Let's Encrypt allows five failures per hour for each
+ * domain.
+ */
 const PAUSES_MS = [5 * SECOND, 2 * MINUTE, 15 * MINUTE, HOUR, 4 * HOUR, 12 * HOUR, DAY] as const
-/** The longest pause between two order attempts, if DNS was repaired or the authority is unreachable. */
+/**
+ * The longest delay between two order attempts if DNS has been fixed or the certificate authority is
+ * unreachable.
+ */
 const SHORT_PAUSE_MS = 15 * MINUTE
 /**
- * While the self-check fails, the first order waits this long. It does not wait for ever: behind NAT, a
- * balancer often cannot reach its own public address, but the authority can.
+ * How long the first order is delayed while the self-check fails. The order isn't delayed forever,
+ * because a load balancer behind NAT often can't reach its own public address even though the
+ * certificate authority can.
  */
 const FIRST_WAIT_MS = MINUTE
-/** The longest pause, as a fraction of the certificate's lifetime. Some certificates last only hours. */
+/**
+ * The longest delay between attempts, as a fraction of the certificate's lifetime, because some
+ * certificates are only valid for hours.
+ */
 const PAUSE_SHARE_MAX = 1 / 20
 /**
- * Lengthens the pause of the balancer whose attempt has failed, so that another balancer tries first.
- * The cause of the failure may be on the first balancer's host.
+ * The factor that lengthens the delay on the load balancer whose attempt failed, so that another load
+ * balancer tries first. The cause of the failure may be specific to the first load balancer's host.
  */
 const OWN_PAUSE_FACTOR = 1.1
-/** The time until a self-check is repeated. */
+/** The time until a self-check is repeated, after it failed and after it passed. */
 const [FAILED_SELF_CHECK_MS, PASSED_SELF_CHECK_MS] = [10 * SECOND, 5 * MINUTE]
 const RETRY_AFTER_MS_MAX = 7 * DAY
-/** The first certificate of a name usually comes within this time. */
+/** The time within which a new domain usually gets its first certificate. */
 const FIRST_CERTIFICATE_MS = 30 * SECOND
 
 /**
- * The state of one host name on this balancer. Decides when to order. Does no I/O. Times are
- * in ms since 1970.
+ * Tracks the certificate and order attempts for one host name on this load balancer, and decides when
+ * to order. Does no I/O. Times are in milliseconds since the Unix epoch.
  */
 export class HostState {
   readonly host: string
@@ -42,10 +52,10 @@ export class HostState {
    */
   active: Certificate | undefined
   readonly #addedAtMs: number
-  /** True if an operator has run `muster apply` since the last attempt. */
+  /** True if an operator ran `muster apply` since the last attempt. */
   #isRetryRequested = false
   #attempt: OrderAttempt | undefined
-  /** The result of the last self-check. Undefined: there was none since the last change. */
+  /** The result of the last self-check, or undefined if none has run since the last change. */
   #selfCheck: (SelfCheck & { readonly atMs: number }) | undefined
   #selfCheckFailsSinceMs: number | undefined
 
@@ -64,7 +74,10 @@ export class HostState {
     this.#attempt = attempt
   }
 
-  /** The last attempt. Undefined if it was about another certificate or authority. */
+  /**
+   * The last order attempt, or undefined if that attempt was to replace a different certificate or used
+   * a different certificate authority.
+   */
   get attempt(): OrderAttempt | undefined {
     return this.#isCurrent(this.#attempt) ? this.#attempt : undefined
   }
@@ -73,12 +86,18 @@ export class HostState {
     return this.#selfCheck?.atMs
   }
 
-  /** True if the same authority has signed this name before, for any account. */
+  /**
+   * True if the same certificate authority has issued a certificate for this domain before, under any
+   * account.
+   */
   get isRenewal(): boolean {
     return this.certificate?.authority.split('#')[0] === this.authority.split('#')[0]
   }
 
-  /** True if the self-check fails, or if the last challenge has failed and nothing was repaired since. */
+  /**
+   * True if an order is likely to fail: the self-check is failing, the DNS hook failed, or the last
+   * challenge failed and there is no sign that the cause was fixed.
+   */
   get isDoubtful(): boolean {
     const { problem, hadFailedSelfCheck } = this.attempt ?? {}
     const isUnrepaired = isFailedChallenge(problem) && hadFailedSelfCheck !== true
@@ -91,8 +110,10 @@ export class HostState {
   }
 
   /**
-   * True while a name that was just added waits for its first certificate, and no order has failed.
-   * @param lastCertificateMs when any name last got a certificate. A name stays new while its queue moves
+   * Returns true while a recently added domain is waiting for its first certificate, and no order has
+   * failed.
+   * @param lastCertificateMs The last time that any domain got a certificate. A domain remains new as
+   *   long as the queue of orders is making progress.
    */
   isNew(nowMs: number, lastCertificateMs = 0): boolean {
     const { count = 0, problem } = this.attempt ?? {}
@@ -101,14 +122,23 @@ export class HostState {
     return this.active === undefined && isRecent && count <= 1 && problem === undefined
   }
 
+  /**
+   * Returns true if the domain needs a new certificate, because it has none from the configured
+   * authority or it is time to renew.
+   */
   isDue(nowMs: number): boolean {
     const { certificate } = this
     if (certificate?.authority !== this.authority) return true
-    // A clock that is far behind would miss the renewal. An order first asks the authority for the time.
+    // A certificate that starts more than a day in the future is also due, because a clock that is far
+    // behind would otherwise miss the renewal. The order first checks the time with the certificate
+    // authority.
     return nowMs >= certificate.renewAtMs || nowMs < certificate.startsAtMs - DAY
   }
 
-  /** Returns another balancer's certificate, if it should replace this balancer's certificate. */
+  /**
+   * Returns the certificate that another load balancer shared if it should replace this load balancer's
+   * certificate, or otherwise undefined.
+   */
   newerCertificate({ pem }: SharedHost): Certificate | undefined {
     const isOtherPem = pem !== undefined && pem !== this.certificate?.pem
     const other = isOtherPem ? readCertificate(this.host, pem) : undefined
@@ -116,8 +146,9 @@ export class HostState {
   }
 
   /**
-   * Adopts the order attempt of another balancer, if it is newer than the attempt that is known here.
-   * @param clockOffsetMs how far this balancer's clock is ahead of the other balancer's clock
+   * Adopts another load balancer's order attempt if it is newer than the attempt that is known here.
+   * @param clockOffsetMs How far this load balancer's clock is ahead of the other load balancer's
+   *   clock.
    */
   mergeAttempt({ attempt }: SharedHost, clockOffsetMs: number): void {
     if (!this.#isCurrent(attempt) || progressOf(attempt) <= progressOf(this.attempt)) return
@@ -125,7 +156,10 @@ export class HostState {
     this.#isRetryRequested = false
   }
 
-  /** Corrects the saved times after the clock was set back. Otherwise they would be in the future, and pauses too long. */
+  /**
+   * Corrects stored times that are in the future because the clock was set back, since they would make
+   * the delays too long.
+   */
   correctTimes(nowMs: number): void {
     if (this.#attempt !== undefined) this.#attempt.atMs = Math.min(this.#attempt.atMs, nowMs)
     if ((this.#selfCheckFailsSinceMs ?? 0) > nowMs) this.#selfCheckFailsSinceMs = nowMs
@@ -138,14 +172,18 @@ export class HostState {
   }
 
   /**
-   * Shortens the next pause and repeats the self-check, because an operator may have fixed the cause.
+   * Shortens the delay before the next attempt and repeats the self-check, because an operator may have
+   * fixed the cause.
    */
   requestRetry(): void {
     this.#isRetryRequested = true
     this.#selfCheck = undefined
   }
 
-  /** @param by the name of this balancer */
+  /**
+   * Records the start of a new order attempt, and returns that attempt.
+   * @param by The name of this load balancer.
+   */
   beginAttempt(by: string, nowMs: number): OrderAttempt {
     const { count = 0, order } = this.attempt ?? {}
     this.#isRetryRequested = false
@@ -172,7 +210,10 @@ export class HostState {
     this.#selfCheckFailsSinceMs = undefined
   }
 
-  /** Returns the earliest time for the next order. @param node the name of this balancer */
+  /**
+   * Returns the earliest time for the next order.
+   * @param node The name of this load balancer.
+   */
   nextOrderMs(node: string): number {
     const { attempt, certificate } = this
     const shareMs = certificate === undefined ? Infinity : lifetimeMs(certificate) * PAUSE_SHARE_MAX
@@ -187,12 +228,14 @@ export class HostState {
   }
 
   /**
-   * Returns the problem that has failed or delays the order. `by` is the balancer that had the problem.
+   * Returns the problem that made the order fail or is delaying it, if any. `by` names the load
+   * balancer that had the problem.
    */
   problem(node: string): (OrderProblem & { readonly by: string }) | undefined {
-    if (this.#selfCheck === undefined) return undefined // the next pass knows more
+    if (this.#selfCheck === undefined) return undefined // wait until the next pass has run the self-check
     const { problem, by = node } = this.attempt ?? {}
-    // The self-check explains a failed challenge better than the authority does.
+    // The self-check's error explains a failed challenge better than the certificate authority's error
+    // does.
     const prefersSelfCheck = problem === undefined || isFailedChallenge(problem)
     const { problem: own, ip } = this.#selfCheck
     return prefersSelfCheck && own !== undefined
@@ -204,7 +247,7 @@ export class HostState {
     const pauseMs = PAUSES_MS[Math.min(count, PAUSES_MS.length) - 1] ?? 0
     const isChallenge = isFailedChallenge(problem)
     if (isChallenge && this.#selfCheckFailsSinceMs !== undefined)
-      return this.#isRetryRequested ? SHORT_PAUSE_MS : Math.max(pauseMs, HOUR) // it would fail again
+      return this.#isRetryRequested ? SHORT_PAUSE_MS : Math.max(pauseMs, HOUR) // the challenge would fail again
     if (this.#isRetryRequested) return PAUSES_MS[0]
     const isRepaired = isChallenge && hadFailedSelfCheck
     return isRepaired || problem?.code === 'acme-unreachable'
@@ -218,8 +261,9 @@ export class HostState {
 }
 
 /**
- * Sorts names for their orders: renewals before new names, the one that expires first at the front. All
- * doubtful names come after that, those with the fewest attempts first.
+ * Compares domains by how urgently they need an order. Renewals come first, by earliest expiry,
+ * followed by new domains. Domains whose order is likely to fail come last, starting with those that
+ * had the fewest attempts.
  */
 export function byUrgency(a: HostState, b: HostState): number {
   const doubtOf = (state: HostState) => (state.isDoubtful ? 1 + (state.attempt?.count ?? 0) : 0)
@@ -232,8 +276,8 @@ export function isFailedChallenge(problem: OrderProblem | undefined): boolean {
 }
 
 /**
- * Returns a number that orders attempts by their progress. It grows with each attempt, and within an
- * attempt with each of the three steps: begun, ordered, failed.
+ * Returns a number for comparing how far order attempts have progressed. It increases with each
+ * attempt, and with each of an attempt's three steps: started, order created, failed.
  */
 function progressOf(attempt: OrderAttempt | undefined): number {
   if (attempt === undefined) return 0

@@ -3,38 +3,52 @@ import * as z from 'zod'
 const [HOUR, WEEK] = [3_600_000, 7 * 86_400_000]
 
 /**
- * The limits of Let's Encrypt (letsencrypt.org/docs/rate-limits). Each is a token bucket that holds `count`
- * tokens, and fills within `periodMs`. Renewals are exempt from the first two.
+ * The rate limits of Let's Encrypt (letsencrypt.org/docs/rate-limits). Each is a token bucket that
+ * holds `count` tokens and refills completely in `periodMs`. Renewals are exempt from `orders` and
+ * `domain`.
  */
 const BUCKETS = {
-  /** New orders of one account. */
+  /** New orders per account. */
   orders: { count: 300, periodMs: 3 * HOUR },
-  /** New certificates below one registered domain. */
+  /** New certificates per registered domain. */
   domain: { count: 50, periodMs: WEEK },
-  /** Certificates for the same name. */
+  /** Certificates per host name. */
   name: { count: 5, periodMs: WEEK },
-  /** Failed challenges for one name. */
+  /** Failed challenges per host name. */
   failures: { count: 5, periodMs: HOUR },
 } as const
 type Bucket = keyof typeof BUCKETS
 
-/** Other authorities have other limits, or none. They can only demand a pause. */
+/**
+ * Matches the URL of Let's Encrypt, the only authority for which the token buckets are used. Other
+ * certificate authorities have different limits or none, so Muster only follows their `Retry-After`
+ * headers.
+ */
 const LETS_ENCRYPT = /^https:\/\/acme-v02\.api\.letsencrypt\.org[:/]/
-/** The orders that doubtful names must leave for the other names. */
+/**
+ * The number of tokens in the `orders` bucket that are reserved for domains whose order is likely to
+ * succeed.
+ */
 const ORDERS_RESERVED = 250
-/** A smaller difference between two balancers' times comes from the delay of the response. */
+/**
+ * Two load balancers' times are treated as equal if they differ by less than this, because such a
+ * difference comes from the delay of the response.
+ */
 const SAME_TIME_MS = 10_000
 
-/** The orders that an authority's `Retry-After` holds for, beyond the name of the refused order. */
+/**
+ * Which other orders a certificate authority's `Retry-After` applies to, in addition to the order that
+ * was refused.
+ */
 export type PauseScope = 'all' | 'orders' | 'domain'
 
-/** A name that wants a certificate. */
+/** A host name that needs a certificate. */
 export interface Applicant {
   readonly host: string
   /** The registered domain, such as `example.co.uk`. */
   readonly domain: string
   readonly isRenewal: boolean
-  /** True if its challenge is likely to fail. */
+  /** True if the challenge for this host name is likely to fail. */
   readonly isDoubtful: boolean
 }
 
@@ -43,24 +57,33 @@ export interface LimitWait {
   readonly untilMs: number
 }
 
-/** The form in which balancers save and exchange their `Limits`. */
+/** The format in which load balancers save and exchange their `Limits`. */
 export const limitsSchema = z.object({
   directory: z.string().max(1_000),
   times: z.array(z.tuple([z.string().max(300), z.number()])).max(20_000),
 })
 export type SavedLimits = z.output<typeof limitsSchema>
 
-/** Counts what all balancers have asked of one authority. Does no I/O. Times are in ms since 1970. */
+/**
+ * Tracks how much of one certificate authority's rate limits all the load balancers have used together.
+ * Does no I/O. Times are in milliseconds since the Unix epoch.
+ */
 export class Limits {
   readonly directory: string
-  /** The time at which each bucket is full again, or at which a pause ends. So the later time is the newer one. */
+  /**
+   * The time at which each bucket is full again, or at which each pause ends. These times only move
+   * forward, so the later of two values is the more recent.
+   */
   readonly #times = new Map<string, number>()
 
   constructor(directory: string) {
     this.directory = directory
   }
 
-  /** Returns the limit that delays a name's order longest. Undefined if it may be ordered now. */
+  /**
+   * Returns the rate limit that delays the order for a host name the longest, or undefined if the
+   * certificate can be ordered now.
+   */
   waitOf(applicant: Applicant, nowMs: number): LimitWait | undefined {
     const buckets = bucketsOf(applicant)
     const pauses = (['all', ...buckets] as const).map(scope => ({
@@ -77,7 +100,10 @@ export class Limits {
     return longest.untilMs > nowMs ? longest : undefined
   }
 
-  /** Returns the wait of each name in a queue, if all names before it get their certificates. */
+  /**
+   * Predicts the wait for each host name in the queue, assuming that all the host names before it get
+   * their certificates. Host names that don't have to wait are omitted.
+   */
   forecast(queue: readonly Applicant[], nowMs: number): Map<string, LimitWait> {
     const future = new Limits(this.directory)
     future.merge(this.toJSON(), 0)
@@ -85,13 +111,14 @@ export class Limits {
     for (const applicant of queue) {
       const wait = future.waitOf(applicant, nowMs)
       if (wait !== undefined) waits.set(applicant.host, wait)
-      if (wait?.limit !== 'domain') future.spend('orders', applicant, nowMs) // that order is days away
+      // An order that waits for the domain limit is days away.
+      if (wait?.limit !== 'domain') future.spend('orders', applicant, nowMs)
       future.spend('domain', applicant, nowMs)
     }
     return waits
   }
 
-  /** Takes a token from a bucket, if the bucket applies to this authority and name. */
+  /** Takes a token from a bucket, if the bucket applies to this certificate authority and host name. */
   spend(bucket: Bucket, applicant: Applicant, nowMs: number): void {
     if (!LETS_ENCRYPT.test(this.directory) || !bucketsOf(applicant).includes(bucket)) return
     const { count, periodMs } = BUCKETS[bucket]
@@ -103,7 +130,12 @@ export class Limits {
     this.#times.set(`pause ${keyOf(scope, applicant)}`, untilMs)
   }
 
-  /** @param clockOffsetMs how far this balancer's clock is ahead of the clock of these times */
+  /**
+   * Merges rate limit state from disk or from another load balancer, keeping the later of each pair of
+   * times.
+   * @param clockOffsetMs How far this load balancer's clock is ahead of the clock that produced the
+   *   times in `saved`.
+   */
   merge(saved: SavedLimits | undefined, clockOffsetMs: number): void {
     if (saved?.directory !== this.directory) return
     for (const [key, ms] of saved.times)
@@ -111,7 +143,10 @@ export class Limits {
         this.#times.set(key, ms + clockOffsetMs)
   }
 
-  /** Forgets the times that have passed. Also corrects those that are too late, after the clock was set back. */
+  /**
+   * Removes the times that have passed, and caps any that are too far in the future because the clock
+   * was set back.
+   */
   prune(nowMs: number): void {
     for (const [key, ms] of this.#times) {
       const [kind = ''] = key.split(' ')

@@ -4,14 +4,14 @@ import type { PauseScope } from './limits.ts'
 
 const DETAIL_LENGTH_MAX = 500
 
-/** Why a host name has no new certificate. */
+/** The reason why a host name didn't get a new certificate. */
 export const problemSchema = z.object({
   code: z.enum([
-    // The self-check has failed.
+    // The self-check failed.
     'acme-no-address',
     'acme-no-response',
     'acme-wrong-response',
-    // The order has failed.
+    // The order failed.
     'acme-unreachable',
     'acme-refused',
     'acme-challenge',
@@ -20,35 +20,41 @@ export const problemSchema = z.object({
     'acme-ca-file',
     'acme-hook',
     'acme-clock',
-    // This balancer cannot use a certificate.
+    // This load balancer cannot save or load a certificate.
     'acme-disk',
     'acme-not-loaded',
   ]),
-  /** The error text of the system, the authority or the hook. For `acme-clock`, the authority's time. */
+  /**
+   * The error message from the operating system, the certificate authority or the hook. For
+   * `acme-clock`, this is the certificate authority's current time.
+   */
   detail: z.string().max(DETAIL_LENGTH_MAX),
-  /** The address to which the host name points. */
+  /** The IP address that the host name resolves to. */
   ip: z.string().max(64).optional(),
 })
 export type OrderProblem = z.output<typeof problemSchema>
 
-/** The result of a self-check. `ip`: the address that has given the right response. */
+/** The result of a self-check. `ip` is the address that responded correctly. */
 export interface SelfCheck {
   readonly problem?: OrderProblem | undefined
   readonly ip?: string | undefined
 }
 
-/** Makes a problem whose `detail` is one line of limited length, because an authority can send any text. */
+/**
+ * Creates a problem, shortening `detail` to a single line of limited length because a certificate
+ * authority can send arbitrary text.
+ */
 export function makeProblem(code: OrderProblem['code'], detail: string, ip?: string): OrderProblem {
   return { code, detail: detail.replace(/\s+/g, ' ').trim().slice(0, DETAIL_LENGTH_MAX), ip }
 }
 
-/** The order has failed. It may still be open at the authority. */
+/** A certificate order failed. The order may still be open at the certificate authority. */
 export class OrderError extends MusterError {
   readonly code = 'ACME_ORDER'
   readonly problem: OrderProblem
-  /** The pause that the authority demands. */
+  /** The delay that the certificate authority requires before the next attempt. */
   readonly retryAfterMs: number | undefined
-  /** The other orders that must keep this pause, too. */
+  /** Which other orders also have to wait for `retryAfterMs`. */
   scope: PauseScope | undefined
 
   constructor(

@@ -1,17 +1,20 @@
 import * as z from 'zod'
 import { type InternalRoutes, MIB } from '../../cluster/api/server.ts'
 
-/** The most ids that fit into the body of a request. */
+/** The maximum number of certificate IDs that fit into the body of a request. */
 export const KNOWN_MAX = 3_000
 
 export const ACME_ROUTES = {
-  /** Returns this balancer's state. It has the text of each certificate whose id is not in `known`. */
+  /**
+   * Returns this load balancer's ACME state, including the PEM contents of each certificate whose ID is
+   * not in `known`.
+   */
   'POST /internal/certificates': {
     rights: ['balancer'],
     isCommand: false,
     body: z.object({ known: z.array(z.unknown()).max(KNOWN_MAX).pipe(z.array(z.string())) }),
     response: async () => (await import('./shared-state.ts')).SharedCertificates,
-    responseBytesMax: 16 * MIB, // more than 2,000 certificates with their private keys
+    responseBytesMax: 16 * MIB, // enough for more than 2,000 certificates with their private keys
     showsSecrets: true,
   },
 } as const satisfies InternalRoutes

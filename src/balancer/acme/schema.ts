@@ -1,4 +1,4 @@
-/** The section `acme` of `muster.yaml`. */
+/** The `acme` section of `muster.yaml`. */
 import type * as z from 'zod'
 import { command, line, path, section } from '../../base/tools/schema.ts'
 

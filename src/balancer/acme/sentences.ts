@@ -1,4 +1,4 @@
-/** The alerts about certificates, and the sentences that say why an order has failed. */
+/** The alerts about certificates, and the messages that explain why an order failed. */
 import {
   age,
   type AlertTypes,
@@ -17,21 +17,24 @@ import type { CertificateStatus } from './index.ts'
 /** The state of a certificate. All codes except `certificate-valid` are alerts. */
 export interface CertificateMessage {
   readonly code: `certificate-${'valid' | 'missing' | 'not-renewed' | 'expires' | 'expired' | 'unused'}`
-  /** The host name, or the path of the user's own file. */
+  /** The host name, or the path of a certificate file that the user supplied. */
   readonly name: string
-  /** `until` is the certificate's expiry time, and `renewal` the time of its renewal. In ISO 8601. */
+  /**
+   * The certificate's expiry time in ISO 8601 format. `renewal` is its renewal time, in the same
+   * format.
+   */
   readonly until?: string
   readonly renewal?: string
   readonly balancers: readonly string[]
   readonly isPending?: boolean
-  /** True during the usual wait of a new name for its first certificate. */
+  /** True while a newly added domain is within the normal waiting time for its first certificate. */
   readonly isNew?: boolean
   readonly orderedBy?: string | undefined
-  /** Set in an alert that also stands for so many other names with the same fault. */
+  /** The number of other domains with the same fault, if this alert covers them too. */
   readonly others?: number
   /**
-   * Why there is no newer certificate. The code `certificate-own` means that the file is the user's own,
-   * so Muster does not renew it.
+   * The reason why no newer certificate is available. The code `certificate-own` means that the user
+   * supplied the certificate file, so Muster doesn't renew it.
    */
   readonly also:
     | (CertificateStatus['problem'] & { readonly name: string })
@@ -47,27 +50,35 @@ export function isCertificateFault(message: CertificateMessage): message is Cert
   return message.code !== 'certificate-valid'
 }
 
-/** An alert about the state of a certificate, or about a fault that stops balancers from sharing it. */
+/**
+ * An alert about the state of a certificate, or about a fault that stops load balancers from sharing
+ * certificates.
+ */
 export type CertificateAlert =
   | CertificateFault
-  /** A cluster key or balancer key is missing, so other balancers cannot copy this agent's certificates. */
+  /**
+   * The cluster key or balancer key is missing, so other load balancers cannot copy this agent's
+   * certificates.
+   */
   | { readonly code: 'certificates-without-key' }
-  /** No other balancer has the certificates, and the state directory is on temporary storage. */
+  /** No other load balancer has the certificates, and the state directory is on temporary storage. */
   | {
       readonly code: 'certificates-not-kept'
       readonly stateDir: string
       readonly place: TemporaryStorage
     }
-  /** This agent cannot ask these balancers for their certificates. */
+  /** This agent cannot get the certificates from the load balancers listed in `silent`. */
   | { readonly code: 'certificates-unshared'; readonly silent: readonly string[] }
-  /** The clock of the balancer `ahead` shows a later time than that of `behind`. */
+  /**
+   * The clock of the load balancer named in `ahead` is ahead of the clock of the one named in `behind`.
+   */
   | {
       readonly code: 'clock-differs'
       readonly ahead: string
       readonly behind: string
       readonly differenceMs: number
     }
-  /** The agent of `balancer` does not answer, and its last known certificate for `host` has expired. */
+  /** The agent on `balancer` doesn't respond, and its last known certificate for `host` has expired. */
   | {
       readonly code: 'certificate-stale'
       readonly balancer: string
@@ -137,14 +148,18 @@ export const CERTIFICATE_SENTENCES: Sentences<
 
 const certificateSentence = sentenceMaker<CertificateMessage>({ code: CERTIFICATE_SENTENCES })
 
-/** Makes the type of an alert about one certificate. */
+/**
+ * Creates the definition of an alert about one certificate.
+ * @param words The end of the alert's summary, such as "is missing".
+ */
 function certificateAlert(code: 'certificate-missing' | 'certificate-expires', words: string) {
   const isOwn = ({ also }: CertificateMessage) => also?.code === 'certificate-own'
   return {
     code,
     topic: 'host',
     severity: 'warning',
-    // The first name of a group changes with each new certificate, but the alert is the same.
+    // An alert for a group of domains isn't identified by its first domain, because that changes with
+    // each new certificate while the alert stays the same.
     subject: ({ code: state, name, others, also }: CertificateMessage) =>
       others === undefined ? name : say`many domains (${state}, ${also?.code ?? 'pending'})`,
     summary: ({ name, others }: CertificateMessage) =>

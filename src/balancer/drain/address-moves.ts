@@ -1,4 +1,4 @@
-/** Shows the shared addresses on any host, and lets operators move them. */
+/** Lists the virtual IPs from any host, and lets operators move them. */
 import {
   type AddressList,
   type AddressMoved,
@@ -15,14 +15,15 @@ import { type MoveRefusal, MoveRefusedError, type SharedAddresses } from '../vip
 import { addressSentence } from '../vip/sentences.ts'
 
 /**
- * The limit of balancers that are asked for the shared addresses. Each balancer knows all addresses, but
- * asking only one is not enough: it may be dead, or share no address.
+ * The maximum number of load balancers to ask for the virtual IPs. Every load balancer knows all the
+ * virtual IPs, but asking only one isn't enough, because it may be down or have no virtual IP
+ * configured.
  */
 const BALANCERS_ASKED_MAX = 4
 
 /**
- * Asks balancers for the shared addresses.
- * @throws NotFoundError if no balancer has returned an address, and at least one has not answered
+ * Asks the other load balancers for the virtual IPs, and returns the first list that isn't empty.
+ * @throws NotFoundError if no load balancer returned a virtual IP and at least one didn't respond.
  */
 export async function askForAddresses(serf: Serf, peers: Peers): Promise<AddressList> {
   const failures: string[] = []
@@ -30,7 +31,8 @@ export async function askForAddresses(serf: Serf, peers: Peers): Promise<Address
     .slice(0, BALANCERS_ASKED_MAX)
     .map(async node => {
       const list = await peers.ask(node, 'GET /v1/addresses', {}).catch((failure: unknown) => {
-        // Without a cluster key, nobody can be asked, and nobody shares an address.
+        // A missing cluster key is not a failure. Without the key, agents can't send requests to each
+        // other and can't share a virtual IP.
         if (!(failure instanceof KeyNeededError)) failures.push(messageOf(failure))
       })
       if (!list?.addresses.length) throw new NotFoundError(`${node} did not report any virtual IP`)
@@ -42,8 +44,9 @@ export async function askForAddresses(serf: Serf, peers: Peers): Promise<Address
 }
 
 /**
- * Hands over an address that this balancer holds, or runs the hook if `to` is this balancer.
- * @throws NotFoundError, RefusedError. The address has not moved then
+ * Hands over a virtual IP that this load balancer holds, or runs the failover hook if `to` is this load
+ * balancer.
+ * @throws NotFoundError or RefusedError, in which case the virtual IP was not moved.
  */
 export async function moveAddress(
   node: string,

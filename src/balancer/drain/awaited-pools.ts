@@ -1,20 +1,30 @@
 import { recordOf } from '../../cluster/tags/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 
-/** A balancer believes for this long that a server is coming. It is the default of `ready.timeout`. */
+/**
+ * How long a load balancer trusts a host's announcement that a server is starting. This equals the
+ * default of `ready.timeout`.
+ */
 const WAIT_MS_MAX = 60_000
 /**
- * Requests wait this long after the host has last said so. The balancer must still probe the new server, and a host
- * can count as failed while its agent is replaced. It is the default of `hold.time`.
+ * How long requests are still held after the host last announced that a server is starting. The margin
+ * is needed because the load balancer still has to probe the new server, and because a host can appear
+ * to have failed while its agent is being replaced. It equals the default of `hold.time`.
  */
 const MARGIN_MS = 10_000
 
-/** Finds the pools whose requests wait beyond `hold.time`, because a host says that a server with data is coming. */
+/**
+ * Tracks the pools whose requests are held for longer than `hold.time`, because a host announced that a
+ * server with data is starting.
+ */
 export class AwaitedPools {
   #sinceMs = new Map<string, number>()
   readonly #untilMs = new Map<string, number>()
 
-  /** Call it each second. @returns those of `pools` whose requests wait now */
+  /**
+   * Updates the tracked pools from the members' records. Call this once a second.
+   * @returns The pools whose requests should currently be held.
+   */
   update(pools: readonly string[], members: readonly SerfMember[], nowMs: number): string[] {
     const hosts = members.filter(
       member => member.status === 'alive' && recordOf(member).coming.size > 0,

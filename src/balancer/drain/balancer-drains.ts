@@ -51,14 +51,13 @@ interface BalancerDrainsDeps {
 }
 
 /**
- * When all live servers of a pool have been drained for this long, the pool's drains are
- * suspended. The delay gives a new server time to pass its checks. Meanwhile, HTTP requests can
- * wait.
+ * A pool's drains are suspended once all its live servers have been drained for this long. The delay
+ * gives a new server time to pass its health checks, and HTTP requests can be held in the meantime.
  */
 const ALL_DRAINED_MS = 5_000
 /**
- * A server of a sticky pool counts as in use for this long after a request. The pool binds clients to
- * the server, and a bound client may send its next request soon.
+ * A server in a pool with sticky sessions counts as in use for this long after a request, because a
+ * client that is bound to the server may soon send another request.
  */
 const STICKY_CLIENTS_MS = 5_000
 const REFRESH_MS = 1_000
@@ -66,16 +65,19 @@ const REFRESH_MS = 1_000
 type ServerUse = Pick<OwnDrain, 'sessions' | 'oldestMs' | 'getsNewClients' | 'hasStickyClients'> &
   Pick<ServiceDrainResponse, 'quietMs' | 'tunnels'>
 
-/** Applies the operators' drains on this balancer, and reports their progress. */
+/** Applies operators' drains on this load balancer, and reports their progress. */
 export class BalancerDrains {
   readonly #deps: BalancerDrainsDeps
   readonly #balancer: BalancerForDrains
   readonly #drains: Drains
   readonly #expiry: DrainExpiry
   readonly #poolResponses: PoolResponses
-  /** Pool → clock time since which all its live servers have been drained. */
+  /** Maps each pool to the clock time since which all its live servers have been drained. */
   #allDrainedSinceMs = new Map<string, number>()
-  /** Pools in which drained servers take traffic, because all live servers are drained. */
+  /**
+   * The pools whose drained servers were put back in rotation, because all their live servers are
+   * drained.
+   */
   #poolsWithSuspendedDrains: ReadonlySet<string> = new Set()
   #timer: Timer | undefined
   #addresses: AddressesForDrains | undefined
@@ -89,7 +91,10 @@ export class BalancerDrains {
     this.#poolResponses = new PoolResponses(balancer, isAvailable, deps)
   }
 
-  /** Follows the drains, and answers queries. @returns a function that stops both */
+  /**
+   * Starts applying changes to the drains, and responding to other agents' queries.
+   * @returns A function that stops both.
+   */
   start(): () => void {
     const { peers } = this.#deps
     const stops = [
@@ -121,36 +126,46 @@ export class BalancerDrains {
   }
 
   /**
-   * Sets the shared addresses, so that operators can drain a balancer that has some. They are not a
-   * constructor argument, because they depend on the drains and so start later.
+   * Sets the virtual IPs, so that operators can drain a load balancer that holds one. They can't be
+   * passed to the constructor, because they depend on the drains and therefore start later.
    */
   setAddresses(addresses: AddressesForDrains): void {
     this.#addresses = addresses
   }
 
   /**
-   * Turns off the disruption budget, so that every service may stop at once. Call it when this balancer
-   * itself stops.
+   * Turns off the disruption budget, so that every service may stop immediately. Call this when the
+   * load balancer itself is stopping.
    */
   stopEnforcingBudget(): void {
     this.#poolResponses.stopEnforcingBudget()
   }
 
-  /** Returns the active drains, also those of servers that are gone. */
+  /** Returns the active drains, including those of servers that no longer exist. */
   active(): readonly DrainRecord[] {
     return this.#drains.all()
   }
 
-  /** Calls the listener when `active()` changes. @returns a function that removes the listener */
+  /**
+   * Calls the listener whenever the result of `active()` changes.
+   * @returns A function that removes the listener.
+   */
   onChange(listener: () => void): () => void {
     return this.#drains.onChange(() => listener())
   }
 
-  /** True if drained servers of the pool take traffic, because it has no other live server. */
+  /**
+   * Returns true if the pool's drained servers were put back in rotation, because the pool has no other
+   * live server.
+   */
   isSuspendedIn(pool: string): boolean {
     return this.#poolsWithSuspendedDrains.has(pool)
   }
 
+  /**
+   * Returns the servers, with the state set to `draining` on each one that an operator's drain takes
+   * out of rotation.
+   */
   markDrained(servers: readonly WantedServer[]): readonly WantedServer[] {
     this.#updateSuspendedDrains()
     if (this.active().length === 0) return servers
@@ -175,7 +190,7 @@ export class BalancerDrains {
     }
   }
 
-  /** Returns the drain that takes this server out of traffic. Suspended drains do not count. */
+  /** Returns the drain that takes this server out of rotation, if any. Suspended drains are ignored. */
   #effectiveDrainOf(server: NamedServer): DrainRecord | undefined {
     const isSuspended = this.#poolsWithSuspendedDrains.has(server.pool)
     return this.#drains
@@ -184,8 +199,9 @@ export class BalancerDrains {
   }
 
   /**
-   * True if the drain is for a whole host that has replicas in the server's pool. The balancer then
-   * leaves the server in traffic: the host itself drains each replica after it has been replaced.
+   * Returns true if the drain targets a whole host that has replicas in the server's pool. The load
+   * balancer then leaves the server in rotation, because the host drains each replica itself once a
+   * replacement is running.
    */
   #isReplacedFirst(target: DrainTarget, server: NamedServer): boolean {
     return this.#replicasBehind(target, server).length > 0
@@ -197,8 +213,8 @@ export class BalancerDrains {
   }
 
   /**
-   * Checks `min_servers` and stores the drain, in one step. So if two drains arrive at the same time,
-   * the check of the second drain already includes the first.
+   * Checks `min_servers` and stores the drain in a single step, so that if two drains arrive at the
+   * same time, the check for the second one already accounts for the first.
    */
   async #admit(request: RequestOf<'POST /internal/own-drain'>): Promise<OwnDrain> {
     const { server, pool, by, reason, wait: waitMs, force: forced = false } = request
@@ -230,13 +246,16 @@ export class BalancerDrains {
       getsNewClients,
       hasStickyClients,
       drainedAtMs: record?.atMs,
-      suspendedIn: record?.forced === false ? suspendedIn : undefined, // forced: never suspended
+      suspendedIn: record?.forced === false ? suspendedIn : undefined, // a forced drain is never suspended
       poolBelowMinimum,
       ...this.#addressResponse(target, record === undefined),
     }
   }
 
-  /** Finds a pool that a drain would leave below `min_servers`. Replicas that other hosts will replace first do not count as lost. */
+  /**
+   * Finds a pool that a drain would leave below `min_servers`. Replicas that other hosts will replace
+   * first do not count as lost.
+   */
   #findPoolBelowMinimumWithout(target: DrainTarget): ServerCounts | undefined {
     return this.#findPoolBelowMinimum(
       server =>
@@ -256,8 +275,8 @@ export class BalancerDrains {
   }
 
   /**
-   * Reports whether a stopping service is in use.
-   * @throws MusterError if HAProxy does not answer
+   * Reports whether a service that is stopping is still in use.
+   * @throws MusterError if HAProxy doesn't respond.
    */
   async #answerService({
     phase,
@@ -266,7 +285,7 @@ export class BalancerDrains {
   }: ServiceDrainRequest): Promise<ServiceDrainResponse> {
     const matches = ({ ip, port }: NamedServerStatus) => ip === address.ip && port === address.port
     const servers = this.#poolServers().filter(matches)
-    // `matches` ignores the state, because the service may already be draining.
+    // `matches` doesn't check the server's state, because the service may already be draining.
     const inPools = servers.flatMap(({ pool }) => this.#poolServers(pool))
     const poolBelowMinimum = this.#findPoolBelowMinimum(matches, inPools)
     const { quietMs = STICKY_SESSION_MS, ...use } = await this.#serverUse(
@@ -275,7 +294,8 @@ export class BalancerDrains {
       { phase, withAges: false, withTunnels: withTunnels === true },
     )
     const isSticky = servers.some(({ pool }) => this.#balancer.isSticky(pool))
-    // While new clients can come, 1 request counts as open, so that the service is not stopped.
+    // As long as new clients can still arrive, report at least one open session, so that the service is
+    // not stopped.
     const sessions = use.getsNewClients ? Math.max(1, use.sessions) : use.sessions
     return {
       sessions,
@@ -308,7 +328,8 @@ export class BalancerDrains {
     const ages = usages.flatMap(({ agesMs }) => agesMs)
     const long = withTunnels === true ? await this.#balancer.longSessions() : undefined
     const names = usages.flatMap(usage => [...usage.servers.keys()])
-    // Clients of a sticky pool may still use their server in phase `drain`, but not in `out`.
+    // Sticky clients may keep using their server during the `drain` phase, but not during the `out`
+    // phase.
     const allowsStickyClients = phase === 'drain'
     const allowedStates = allowsStickyClients ? ['drain', 'maint'] : ['maint']
     const servesStickyClients = (server: NamedServerStatus) => {
@@ -320,7 +341,7 @@ export class BalancerDrains {
       sessions: usages.reduce((sum, usage) => sum + usage.sessions, 0),
       ...(long && { tunnels: names.reduce((sum, name) => sum + (long.get(name)?.tunnels ?? 0), 0) }),
       oldestMs: ages.length === 0 ? undefined : ages.reduce((a, b) => Math.max(a, b)),
-      quietMs: usages[0]?.quietMs, // a service asks about one address
+      quietMs: usages[0]?.quietMs, // a stopping service only asks about one address
       getsNewClients:
         usages.some(usage => (allowsStickyClients ? usage.isOpen : usage.isReachable)) ||
         servers.some(({ state }) => !allowedStates.includes(state)),
@@ -329,8 +350,8 @@ export class BalancerDrains {
   }
 
   /**
-   * Translates a service's address to the address that HAProxy uses for it. A service sends the IP
-   * address of its host. But if it runs on this host, HAProxy may reach it on loopback.
+   * Translates a service's address to the address that HAProxy uses for it. A service identifies itself
+   * by its host's IP address, but HAProxy may reach a service on its own host through loopback.
    */
   #asInHaproxy<T extends Address & { readonly pool?: string }>(request: T): T {
     const { name, ip } = this.#deps.serf.local()
@@ -346,7 +367,10 @@ export class BalancerDrains {
     return pools.flatMap(({ name, servers }) => servers.map(server => ({ ...server, pool: name })))
   }
 
-  /** True if the server counts for `min_servers`. It stops counting as soon as its drain is stored, so that the next drain cannot leave too few servers. */
+  /**
+   * Returns true if the server counts toward `min_servers`. A server stops counting as soon as its
+   * drain is stored, so that the next drain cannot leave too few servers.
+   */
   #isAvailable(server: NamedServerStatus): boolean {
     return server.state === 'ready' && this.#effectiveDrainOf(server) === undefined
   }
@@ -369,7 +393,7 @@ export class BalancerDrains {
     for (const change of changes) {
       this.#record(change)
       if (change.after !== undefined || change.writer === undefined) continue
-      // `muster drain --undo` also brings back the servers of a failed member, which may have no drain.
+      // `muster drain --undo` also readmits the servers of a failed member, even if they have no drain.
       for (const server of this.#poolServers())
         if (appliesTo(change.target, server)) this.#balancer.readmit(server.pool, formatAddress(server))
     }
@@ -386,7 +410,10 @@ export class BalancerDrains {
     eventLog?.append({ kind: 'guard', guard: 'drain', what, server, pool, reason })
   }
 
-  /** @returns true if the list of pools with suspended drains has changed */
+  /**
+   * Suspends the drains in each pool whose live servers have all been drained for `ALL_DRAINED_MS`.
+   * @returns True if the set of pools with suspended drains changed.
+   */
   #updateSuspendedDrains(): boolean {
     const { clock, log, eventLog } = this.#deps
     const nowMs = clock.nowMs()
@@ -441,8 +468,8 @@ function reasonOf(record: DrainRecord) {
 }
 
 /**
- * Returns the `ServerUse` to report when HAProxy does not answer: new clients are assumed to still reach
- * the server.
+ * Returns the `ServerUse` to report when HAProxy doesn't respond. To be safe, it assumes that new
+ * clients still reach the server.
  */
 function unknownUse(failure: unknown): ServerUse {
   if (!(failure instanceof MusterError)) throw failure

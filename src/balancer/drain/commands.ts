@@ -1,6 +1,6 @@
 /**
- * Runs the API's drain commands, moves of addresses, and the check before a leave. Writes the outcomes to the
- * event log.
+ * Runs the API commands that drain servers, move virtual IPs, and check whether a node may leave.
+ * Writes their outcomes to the event log.
  */
 import { type Handlers, RefusedError } from '../../cluster/api/index.ts'
 import { type Clock, type Log, messageOf, shell } from '../../base/tools/index.ts'
@@ -19,10 +19,10 @@ interface CommandDeps {
   readonly drains: OperatorDrains
   readonly eventLog: Pick<EventLog, 'append'>
   readonly log: Log
-  /** Undefined if this node is not a balancer. */
+  /** Undefined if this node is not a load balancer. */
   readonly balancer: Pick<BalancerForDrains, 'status'> | undefined
   readonly addresses?: AddressesForDrains | undefined
-  /** Returns the setting `balancer.failover.drain`. */
+  /** Returns the value of the `balancer.failover.drain` setting. */
   readonly connectionWaitMs?: () => number | undefined
 }
 
@@ -60,15 +60,15 @@ export function drainCommands(deps: CommandDeps): Partial<Handlers> {
 interface AddressDeps extends Pick<CommandDeps, 'node' | 'clock' | 'eventLog'> {
   readonly serf: Serf
   readonly peers: Peers
-  /** Undefined if this node is not a balancer. */
+  /** The virtual IPs. Undefined if this node is not a load balancer. */
   readonly addresses: SharedAddresses | undefined
 }
 
-/** Returns the API's handlers for shared addresses. */
+/** Returns the API handlers for virtual IPs. */
 export function addressCommands(deps: AddressDeps): Partial<Handlers> {
   const { node, serf, peers, addresses } = deps
   return {
-    // A question of another agent is never passed on, so it cannot go round.
+    // A request from another agent is never forwarded, so that it can't loop between agents.
     'GET /v1/addresses': (_request, sender) => {
       const own = addresses?.status() ?? []
       return own.length > 0 || sender.ip !== undefined
@@ -84,7 +84,10 @@ export function addressCommands(deps: AddressDeps): Partial<Handlers> {
   }
 }
 
-/** @throws RefusedError if this balancer cannot hand over its addresses safely */
+/**
+ * Checks that this load balancer can safely hand over its virtual IPs.
+ * @throws RefusedError if it can't.
+ */
 function assertAddressesMove({ node, addresses }: CommandDeps, yes: boolean | undefined): void {
   const refusal = addresses && findMoveRefusal(addresses, node)
   const reason = moveRefusalText(refusal, yes)
@@ -97,6 +100,10 @@ function addressesToMove({ node, addresses, connectionWaitMs }: CommandDeps) {
   return shared.length === 0 ? {} : { held, waitMs: connectionWaitMs?.() }
 }
 
+/**
+ * Runs an operator's command, and writes the command and its outcome to the event log. A command with
+ * `force` but no `reason` is refused with a RefusedError.
+ */
 export async function runAndRecord<T>(
   { eventLog, clock }: Pick<CommandDeps, 'eventLog' | 'clock'>,
   command: string,

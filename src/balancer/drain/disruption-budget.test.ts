@@ -7,7 +7,8 @@ const absent = (member: string) => ({ member, isInTraffic: false })
 test('of two last servers that want to stop at once, the second one waits until the first is back', () => {
   const budget = new DisruptionBudget()
   expect(budget.ask('web', 'web-1', [serving('web-2')], 1, 0)).toBeUndefined()
-  expect(budget.ask('web', 'web-2', [serving('web-1')], 1, 10)).toBe('web-1') // its drain is not visible yet
+  // The drain of web-1 is not visible yet.
+  expect(budget.ask('web', 'web-2', [serving('web-1')], 1, 10)).toBe('web-1')
   expect(budget.ask('web', 'web-2', [absent('web-1')], 1, 14_000)).toBe('web-1')
   expect(budget.ask('web', 'web-2', [serving('web-1')], 1, 15_000)).toBeUndefined()
 })
@@ -22,7 +23,8 @@ test('a server whose member has left is expected back for a minute', () => {
 test('the only server of a pool may stop, because no other server is expected', () => {
   const budget = new DisruptionBudget()
   expect(budget.ask('web', 'web-1', [], 1, 0)).toBeUndefined()
-  expect(budget.ask('web', 'web-1', [], 1, 1)).toBeUndefined() // the response was lost
+  // The request is repeated, as if the response had been lost.
+  expect(budget.ask('web', 'web-1', [], 1, 1)).toBeUndefined()
 })
 
 test('servers of a large pool may stop together as long as the minimum remains', () => {

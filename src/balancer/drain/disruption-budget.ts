@@ -1,31 +1,32 @@
-/** Another server in the same pool. It can also be a member whose server is missing from the pool. */
+/** Another server in the same pool, or a member whose server is currently missing from the pool. */
 export interface PoolNeighbour {
   readonly member: string
   readonly isInTraffic: boolean
 }
 
 /**
- * After a server is allowed to stop, it counts as out of traffic for this long. This covers the time
- * until its drain is visible.
+ * After a server gets permission to stop, it counts as out of rotation for this long. This covers the
+ * time until its drain becomes visible.
  */
 const GRANT_MS = 5_000
-/** For this long, a server that has stopped is expected back, even if its member has left. */
+/** How long a server that stopped is expected to return, even if its member has left the cluster. */
 const ABSENCE_MS = 60_000
 
 /**
- * A balancer's disruption budget. It decides which servers may stop now, so that each pool keeps
- * `min_servers`. For example, if a pool's only two servers both want to stop, the second server waits
- * until the first is back.
+ * A load balancer's disruption budget, which decides which servers may stop now so that each pool keeps
+ * `min_servers`. For example, if both of a pool's two servers want to stop, the second waits until the
+ * first is back in rotation.
  */
 export class DisruptionBudget {
   /** The clock time at which each server was allowed to stop, by pool and member. */
   readonly #grantedMs = new Map<string, ReadonlyMap<string, number>>()
 
   /**
-   * Decides whether a server may stop now. If it may, remembers the permission.
-   * @param member the member whose server wants to stop
-   * @param neighbours the other servers of the pool, except those whose member has failed or left
-   * @returns the member that must take traffic again first, or undefined if the server may stop now
+   * Decides whether a server may stop now, and records the permission if it may.
+   * @param member The member whose server wants to stop.
+   * @param neighbours The pool's other servers, except those whose member has failed or left.
+   * @returns The member whose server must return to rotation first, or undefined if the server may stop
+   *   now.
    */
   ask(
     pool: string,
@@ -34,7 +35,8 @@ export class DisruptionBudget {
     min: number,
     nowMs: number,
   ): string | undefined {
-    // A deploy has stopped the whole pool. Its next release may run on other hosts.
+    // A minimum of zero means that a deploy stopped the whole pool. Forget the earlier permissions,
+    // because the next release may run on different hosts.
     if (min === 0) return void this.#grantedMs.delete(pool)
     const granted = new Map(
       [...(this.#grantedMs.get(pool) ?? [])].filter(([, atMs]) => nowMs - atMs < ABSENCE_MS),

@@ -5,8 +5,8 @@ import type { Serf } from '../../gossip/serf/index.ts'
 import { type Drains, type DrainTarget, nameOf } from './drains.ts'
 
 /**
- * A drain ends when its server has been gone for this long. Otherwise it would affect a new server that
- * gets the same name.
+ * A drain is removed once its server has been gone for this long. Otherwise it would apply to a new
+ * server that gets the same name.
  */
 const GONE_MS = 3_600_000
 
@@ -16,11 +16,14 @@ interface ExpiryDeps {
   readonly peers: Pick<PeerRequests, 'askEach'>
 }
 
-/** Ends the drains of servers that are gone. It runs on balancers, because only they know all servers. */
+/**
+ * Removes the drains of servers that no longer exist. This runs on the load balancers, because only
+ * they know all the servers.
+ */
 export class DrainExpiry {
   readonly #drains: Drains
   readonly #deps: ExpiryDeps
-  /** Maps the name of a drain to the time since which its server has been gone from this balancer. */
+  /** Maps each drain's key to the time at which its server disappeared from this load balancer. */
   #goneSinceMs: ReadonlyMap<string, number> = new Map()
 
   constructor(drains: Drains, deps: ExpiryDeps) {
@@ -28,7 +31,10 @@ export class DrainExpiry {
     this.#deps = deps
   }
 
-  /** Ends the drains whose server has long been gone. Never rejects. @param hasServer tells whether a pool of this balancer has the server */
+  /**
+   * Removes the drains whose server has been gone for longer than `GONE_MS`. Never rejects.
+   * @param hasServer Returns true if one of this load balancer's pools has the drain's server.
+   */
   async check(hasServer: (target: DrainTarget) => boolean): Promise<void> {
     const { clock, serf } = this.#deps
     const nowMs = clock.nowMs()
@@ -43,8 +49,9 @@ export class DrainExpiry {
   }
 
   /**
-   * True if no other balancer has the server either. Ending a drain affects the whole cluster. So this
-   * balancer must not decide alone: it may be cut off, or have other pools than the rest.
+   * Returns true if no other load balancer has the server either. Removing a drain affects the whole
+   * cluster, so this load balancer must not decide alone: it may be in a network partition, or have
+   * different pools from the others.
    */
   async #isGoneEverywhere({ server, pool }: DrainTarget): Promise<boolean> {
     const { serf, peers } = this.#deps

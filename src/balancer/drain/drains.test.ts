@@ -46,15 +46,18 @@ afterEach(async () => {
   await rm(folder, { recursive: true })
 })
 
-/** A cluster whose queries and requests reach every balancer that is not frozen. Its tags do not change. */
+/**
+ * A fake cluster in which queries and requests reach every load balancer that is not frozen. The
+ * members' tags never change.
+ */
 class FakeCluster {
   readonly names: string[]
-  /** Balancers that are alive and answer nothing. */
+  /** Load balancers that are alive but don't respond to anything. */
   readonly frozen = new Set<string>()
   readonly handlers = new Map<string, ApiBackend['handlers']>()
   hasKey = true
   queries = 0
-  /** Nobody answers this many first queries. */
+  /** The number of initial queries that get no response. */
   lostQueries = 0
   #nodes = 0
   readonly #listeners: { readonly name: string; readonly hear: (event: SerfEvent) => void }[] = []
@@ -63,7 +66,7 @@ class FakeCluster {
     this.names = [...names]
   }
 
-  /** Starts the part of an agent that drains need. */
+  /** Starts the parts of an agent that drains depend on. */
   async node(self: string, clock: Clock = systemClock, fileName = `${self}-${this.#nodes++}`) {
     const serf = this.#engine(self)
     const ask = async (node: string, endpoint: 'POST /internal/state', request: never) => {
@@ -205,7 +208,10 @@ async function hold(
   return { held, drains: new Drains(node), balancer, drained, stop, [Symbol.dispose]: stop }
 }
 
-/** Sends a drain as any member can, without the checks of the command. */
+/**
+ * Sends a drain directly to a load balancer, as any member could, which bypasses the checks of
+ * `muster drain`.
+ */
 async function forgeDrain(fakeCluster: FakeCluster, balancer: string, server: string) {
   const { peers } = await fakeCluster.node('x')
   return await peers.ask(balancer, 'POST /internal/own-drain', { server, by: 'x' })
@@ -305,7 +311,9 @@ test('a drain ends an hour after its server is gone, but not while another balan
   second.balancer.states.set('web-4', 'ready')
   const drainedAfter = async (minutes: number) => {
     clock.advance(minutes * 60_000)
-    await second.drains.delete({ server: 'none' }) // waits for the disk, which is slower than the requests
+    // This waits for a disk write, which gives the faster requests between load balancers time to
+    // finish.
+    await second.drains.delete({ server: 'none' })
     return first.drains.all().map(({ server }) => server)
   }
   for (const server of ['web-2', 'web-3', 'web-4']) await forgeDrain(fakeCluster, 'lb-1', server)
@@ -447,7 +455,7 @@ test('drained servers take traffic again while all other servers are down, unles
   expect(first.drained()).toEqual(['web-2'])
   first.balancer.states.set('web-1', 'down')
   clock.advance(1_000)
-  expect(first.drained()).toEqual(['web-2']) // checks may just have begun
+  expect(first.drained()).toEqual(['web-2']) // The health checks may have only just started.
   clock.advance(6_000)
   expect(first.drained()).toEqual([])
   expect(first.held.reasonFor({ pool: 'web', name: 'web-2', ...where('web-2') })).toMatchObject({
@@ -470,10 +478,10 @@ test('a service that can still get new clients hears of one open request, so tha
   expect(responses.get('lb-1')?.sessions).toBe(1)
 })
 
-/** One address of lb-1 and lb-2. A test changes the fields. */
+/** A fake virtual IP that lb-1 and lb-2 share. Tests change its fields to simulate a switchover. */
 class FakeAddresses {
   active = 'lb-1'
-  /** The connections that lb-1 still has after a move. */
+  /** The number of connections that lb-1 still has after the virtual IP has moved. */
   connections: number | undefined = 0
   refusal: MoveRefusal | undefined
 

@@ -9,14 +9,14 @@ import type { ServiceStatus } from '../../host/supervisor/index.ts'
 /** A server in one pool or, if `pool` is undefined, in all pools. */
 export type DrainTarget = Pick<DrainRecord, 'server' | 'pool'>
 
-/** A drain has begun or ended, on any node. */
+/** A drain that began or ended, on any node. */
 export interface DrainChange {
   readonly target: DrainTarget
   readonly before: DrainRecord | undefined
   readonly after: DrainRecord | undefined
   /**
-   * The node that has stored or ended the drain. Undefined if the drain was dropped because the shared
-   * state has reached a limit.
+   * The node that stored or removed the drain. Undefined if the drain was dropped because the shared
+   * state reached a limit.
    */
   readonly writer: string | undefined
 }
@@ -24,7 +24,7 @@ export interface DrainChange {
 export const oneLine = z
   .string()
   .regex(/^\P{C}{1,200}$/u, 'must be a single line of at most 200 characters')
-/** A Unix time in ms, limited to what JavaScript can format. */
+/** A Unix time in milliseconds, limited to the range that JavaScript can format as a date. */
 const time = z.int().min(0).max(1e14)
 
 const StoredDrain = z.object({
@@ -36,7 +36,10 @@ const StoredDrain = z.object({
 })
 type StoredDrain = z.output<typeof StoredDrain>
 
-/** The operators' drains of the whole cluster. They are a table of the shared state, so each node has all of them. */
+/**
+ * The drains that operators have requested anywhere in the cluster. They are stored in a table of the
+ * shared state, so every node has all of them.
+ */
 export class Drains {
   readonly #table: Table<StoredDrain>
   readonly #serf: Pick<Serf, 'local'>
@@ -46,7 +49,7 @@ export class Drains {
     this.#serf = deps.serf
   }
 
-  /** Returns all drains, also those of servers that are gone, sorted by server. */
+  /** Returns all drains, sorted by server. This includes the drains of servers that no longer exist. */
   all(): DrainRecord[] {
     return this.#table.entries().flatMap(({ name, value }) => recordOf(targetOf(name), value) ?? [])
   }
@@ -68,15 +71,18 @@ export class Drains {
   }
 
   /**
-   * Returns the drain that applies to a host's replicas: a drain of the whole host, or of the host in
-   * `pool`.
-   * @param pool undefined for a service without a pool, such as a background worker
+   * Returns the drain that applies to a host's replicas, which is either a drain of the whole host or a
+   * drain of the host in `pool`.
+   * @param pool Undefined for a service without a pool, such as a background worker.
    */
   ofHost(host: string, pool: string | undefined): DrainRecord | undefined {
     return this.all().find(drain => drain.server === host && (drain.pool ?? pool) === pool)
   }
 
-  /** True if an operator has drained this single instance on this host, by `host:port` or `ip:port`. */
+  /**
+   * Returns true if an operator drained this particular instance on this host, by `host:port` or
+   * `ip:port`.
+   */
   hasInstance({ endpoint, instance }: ServiceStatus): boolean {
     if (endpoint === undefined) return false
     const { name, ip } = this.#serf.local()
@@ -89,7 +95,10 @@ export class Drains {
     )
   }
 
-  /** @throws the errors of `Table.set` */
+  /**
+   * Stores a drain in the shared state.
+   * @throws The errors that `Table.set` throws.
+   */
   set({ server, pool, ...drain }: DrainRecord): Promise<void> {
     return this.#table.set(nameOf({ server, pool }), drain)
   }
@@ -98,7 +107,10 @@ export class Drains {
     return this.#table.delete(nameOf(target))
   }
 
-  /** @returns a function that removes the listener */
+  /**
+   * Calls the listener whenever drains begin or end.
+   * @returns A function that removes the listener.
+   */
   onChange(listener: (changes: readonly DrainChange[]) => void): () => void {
     return this.#table.onChange(changes =>
       listener(

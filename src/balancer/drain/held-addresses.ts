@@ -1,20 +1,20 @@
 /**
- * A balancer that is drained or leaves must hand over its shared addresses. This file checks whether the
- * move is possible, and reports its progress.
+ * A load balancer that is drained or leaves the cluster must hand over its virtual IPs. This file
+ * checks whether they can be moved, and reports the progress of the move.
  */
 import type { DrainReport } from '../../cluster/api/index.ts'
 import type { AddressStatus, MoveRefusal, SharedAddresses } from '../vip/index.ts'
 import { addressSentence } from '../vip/sentences.ts'
 
-/** The addresses and the connections that a balancer still has. */
+/** The virtual IPs and connections that a load balancer still has. */
 export type AddressUse = NonNullable<DrainReport['addresses']>
 
 /** The methods of `SharedAddresses` that drains use. */
 export type AddressesForDrains = Pick<SharedAddresses, 'status' | 'checkMove'>
 
 /**
- * Counts the shared addresses that a balancer holds, and the connections that it is still draining.
- * @returns undefined if the balancer shares no address
+ * Counts the virtual IPs that a load balancer holds, and the connections that it is still draining.
+ * @returns Undefined if the load balancer isn't configured with any virtual IP.
  */
 export function addressUseOf(
   addresses: readonly AddressStatus[],
@@ -34,22 +34,25 @@ export function addressUseOf(
   }
 }
 
-/** Finds the worst reason why this balancer cannot hand over its addresses safely. */
+/**
+ * Returns the most serious reason why this load balancer cannot safely hand over its virtual IPs, or
+ * undefined if it can.
+ */
 export function findMoveRefusal(addresses: AddressesForDrains, node: string): MoveRefusal | undefined {
   const refusals = addresses
     .status()
     .filter(({ active }) => active.includes(node))
     .map(({ ip }) => addresses.checkMove({ ip, isForced: false }))
     .filter(checked => 'code' in checked)
-    .filter(({ code }) => code !== 'move-running') // a drain and a stop wait for that move
+    .filter(({ code }) => code !== 'move-running') // a drain or stop simply waits for a running move
   return refusals.find(({ code }) => code !== 'move-breaks') ?? refusals[0]
 }
 
 /**
- * Returns the text that explains why a drain or a leave is refused.
- * @param yes the option `--yes`: the operator accepts that moving the address breaks connections. It
- * overrides no other refusal
- * @returns undefined if the drain or leave may continue
+ * Returns the message that explains why a load balancer can't be drained or leave the cluster.
+ * @param yes The `--yes` option, with which the operator accepts that moving the virtual IP breaks
+ *   connections. It doesn't override any other refusal.
+ * @returns Undefined if the drain or leave may continue.
  */
 export function moveRefusalText(refusal: MoveRefusal | undefined, yes = false): string | undefined {
   if (refusal === undefined || (yes && refusal.code === 'move-breaks')) return undefined

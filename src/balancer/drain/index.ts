@@ -1,7 +1,7 @@
 /**
- * drain: takes servers out of traffic, by agreement with all balancers. A service is drained before it
- * stops. An operator can drain a server or a host, and move a shared address. Both kinds of drain
- * respect a pool's `min_servers`. An operator can also put a whole pool into maintenance.
+ * Takes servers out of rotation, in agreement with all load balancers. A service is drained before it
+ * stops, and an operator can drain a server or a host. Both kinds of drain respect a pool's
+ * `min_servers`. An operator can also move a virtual IP, or put a whole pool into maintenance mode.
  */
 export { askForAddresses } from './address-moves.ts'
 export { AwaitedPools } from './awaited-pools.ts'

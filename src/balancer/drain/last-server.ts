@@ -1,29 +1,32 @@
 /**
- * Drains the last server of a pool. During the drain, new requests wait in the balancer, but only for
- * `hold.time`. So the drain must not wait for a long request, such as a WebSocket or a download. While
- * long requests run, the server is put back into traffic.
+ * Drains the last server of a pool. During the drain, the load balancer holds new requests, but only
+ * for `hold.time`. The drain therefore can't wait for a long request, such as a WebSocket or a
+ * download, so the server is put back in rotation while long requests are running.
  */
 import { backoffMs, type Clock, sleep } from '../../base/tools/index.ts'
 import { type LastServerUse, QUERY_MS } from './queries.ts'
 
 /**
- * The pause between two queries while the server is back in traffic. Requests that wait in the balancer
- * reach the server in this time.
+ * The delay between two queries while the server is back in rotation. During this time, the requests
+ * that the load balancer was holding reach the server.
  */
 const PAUSE_MS = 1_000
 
 interface LastServerDeps {
   readonly clock: Clock
-  /** Asks the balancers for the server's open requests. Undefined if the pool has another server. */
+  /**
+   * Asks the load balancers how many requests are open on the server. Resolves to undefined if the pool
+   * has another server.
+   */
   readonly ask: () => Promise<LastServerUse | undefined>
   readonly setDraining: (isDraining: boolean) => void
 }
 
 /**
- * Waits until the server has no open requests, or until only long requests remain and the time is up.
- * The server is in the draining state when this function starts and when it returns.
- * @param untilMs the clock time at which the wait for open requests ends
- * @returns the last response of the balancers. Undefined if the pool has another server
+ * Waits until a pool's last server has no open requests, or until only long requests remain and the
+ * time is up. The server is draining both when this function starts and when it returns.
+ * @param untilMs The clock time at which to stop waiting for open requests.
+ * @returns The load balancers' last response, or undefined if the pool has another server.
  */
 export async function drainLastServer(
   first: LastServerUse | undefined,
@@ -50,7 +53,8 @@ export async function drainLastServer(
       use = await deps.ask()
     } while (use !== undefined && use.open > lasting && clock.nowMs() < endMs && !signal.aborted)
     if (clock.nowMs() >= lastDrainMs) break
-    // HAProxy rounds ages down, but whatever is open now has outlasted the drain.
+    // Treat every request that is still open as long, because it outlasted the drain. Its reported age
+    // may be too low, since HAProxy rounds ages down.
     use &&= { ...use, long: use.open }
   }
   return use
@@ -58,8 +62,8 @@ export async function drainLastServer(
 
 /**
  * Waits until the server has no long requests, or until `untilMs`.
- * @returns how many long requests remain: the lowest count in the recent responses. The drain may end
- * while that many requests are still open
+ * @returns The number of long requests that remain, taken as the lowest count in the recent responses.
+ *   The drain may finish with that many requests still open.
  */
 async function waitForLong(
   first: LastServerUse,
@@ -67,7 +71,8 @@ async function waitForLong(
   { clock, ask }: LastServerDeps,
   signal: AbortSignal,
 ): Promise<number> {
-  // A short request looks long if its connection was idle before. But it is not in each answer.
+  // Keep all the counts so that the minimum can be used. A short request looks long if its connection
+  // was idle before, but it doesn't appear in every response.
   const counts = [first.long]
   let long = first.long
   while (long > 0 && clock.nowMs() < untilMs && !signal.aborted) {

@@ -11,7 +11,11 @@ const SERVICE = {
   endpoint: { pool: 'web', port: 3000 },
 } as unknown as ServiceStatus
 
-/** Asks for permission to stop. @param responses the balancers that answer, and the member for which each waits */
+/**
+ * Asks the load balancers for permission to stop a service.
+ * @param responses one entry per query. It maps each load balancer that responds to the member that the
+ *   service must wait for, or to `undefined` if the service may stop.
+ */
 async function waitForBudget(...responses: Readonly<Record<string, string | undefined>>[]) {
   const member = (name: string) => ({ name, status: 'alive', tags: { role: 'balancer' } })
   let asked = 0

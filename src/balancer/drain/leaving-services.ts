@@ -39,13 +39,16 @@ import { describeTransfers, type DrainAlert, toSentence } from './sentences.ts'
 import { type ServiceUse, waitUntilUnused, withStickySessions } from './service-drain.ts'
 import { waitForTraefik } from './traefik.ts'
 
-/** Maximum wait for the last requests, after the service is out of traffic. */
+/** The longest time to wait for the last requests after the service is out of rotation. */
 const OUT_MS = 5_000
-/** Replaces `OUT_MS` for a hung server or a pool's last server. Their requests will not end soon. */
+/**
+ * Used instead of `OUT_MS` for a hung server or a pool's last server, because their requests are not
+ * going to finish soon.
+ */
 const LAST_OUT_MS = 500
 /**
- * After the stop signal, a pool's last server has this time to end its open requests. Then the balancers
- * close them.
+ * How long a pool's last server has to finish its open requests after the stop signal, before the load
+ * balancers close them.
  */
 const CLOSE_AFTER_MS = 1_000
 const CLOSE_TRIES_MAX = 3
@@ -53,19 +56,22 @@ const LOG_AFTER_MS = 1_000
 const TRAEFIK_LOG_AFTER_MS = 3_000
 const LOG_INTERVAL_MS = 10_000
 const TRANSFERS_POLL_MS = 2_000
-/** After this many queries in a row that a balancer has not answered, its transfers no longer count. */
+/**
+ * A load balancer's transfers are no longer counted once it has failed to respond to this many queries
+ * in a row.
+ */
 const TRANSFERS_TRIES_MAX = 3
-/** The pause before a service asks the balancers again whether it may stop. */
+/** The delay before a service asks the load balancers again whether it may stop. */
 const BUDGET_POLL_MS = 500
 /**
- * The longest wait until all balancers use the new instance of a replica. `SUCCESSOR_POLL_MS` is the
- * first pause between two queries about that.
+ * The longest time to wait for all load balancers to use a replica's new instance. `SUCCESSOR_POLL_MS`
+ * is the initial delay between queries during that wait.
  */
 const SUCCESSOR_MS = 10_000
 const SUCCESSOR_POLL_MS = 50
 /**
- * The balancer with the lowest name decides whether a service may stop. After this many queries without
- * its response, the next balancer decides instead.
+ * The load balancer whose name sorts first decides whether a service may stop. If it doesn't respond to
+ * this many queries, the next load balancer decides instead.
  */
 const BUDGET_TRIES_MAX = 3
 
@@ -83,8 +89,8 @@ interface LeavingDeps {
    */
   readonly drainsEndAtMs: () => number | undefined
   /**
-   * True if the service is being rolled back. A pool's last server keeps taking new requests while it
-   * waits for uploads and downloads, which a faulty release must not do.
+   * Returns true if the service is being rolled back. A pool's last server normally keeps accepting new
+   * requests while it waits for uploads and downloads, but a faulty release must not.
    */
   readonly isRollingBack: (service: string) => boolean
 }
@@ -92,11 +98,11 @@ interface LeavingDeps {
 /** The progress and the result of a service's last drain, for `muster restart`. */
 export interface DrainCourse {
   /**
-   * The current wait of the drain:
+   * What the drain is currently waiting for:
    * - `open`: the number of requests that are still open
    * - `remainingMs`: the longest time that the drain will still wait
-   * - `isLast`: true while a pool's last server is back in traffic because of long requests
-   * - `areTransfers`: true after `stop.drain`, when `open` counts only uploads and downloads
+   * - `isLast`: true while a pool's last server is back in rotation because of long requests
+   * - `areTransfers`: true once `stop.drain` has passed, when `open` only counts uploads and downloads
    */
   waitsFor?:
     | {
@@ -106,17 +112,20 @@ export interface DrainCourse {
         readonly areTransfers?: boolean
       }
     | undefined
-  /** The uploads and downloads that were still moving when the drain stopped waiting for them. */
+  /**
+   * The number of uploads and downloads that were still in progress when the drain stopped waiting for
+   * them.
+   */
   cutTransfers: number
-  /** The requests that were still open at the stop signal. */
+  /** The number of requests that were still open when the stop signal was sent. */
   unfinished: number
-  /** The pool's failed requests at the drain's start, by balancer. */
+  /** The pool's count of failed requests at the start of the drain, by load balancer. */
   readonly failedBefore: Map<string, number>
 }
 
-/** Takes services of this host out of traffic before they are stopped. */
+/** Takes this host's services out of rotation before they are stopped. */
 export class LeavingServices implements Drainer {
-  /** Service → why it cannot stop yet. */
+  /** Maps each service's name to the reason why it cannot stop yet. */
   readonly alerts = new Map<string, DrainAlert>()
   readonly courses = new Map<string, DrainCourse>()
   readonly #deps: LeavingDeps
@@ -126,10 +135,10 @@ export class LeavingServices implements Drainer {
   }
 
   /**
-   * Waits until the disruption budget lets the service stop. The service must wait if its pool would
-   * have too few servers without it, and another server is expected back. Only the balancer with the
-   * lowest name decides, so that two servers cannot get permission from different balancers. Never
-   * rejects.
+   * Waits until the disruption budget lets the service stop. The service has to wait if its pool would
+   * have too few servers without it, and another server is expected to return. Only the load balancer
+   * whose name sorts first decides, so that two servers can't get permission from different load
+   * balancers. Never rejects.
    */
   async waitForBudget(
     { name, instance, endpoint, spec }: ServiceStatus,
@@ -169,10 +178,10 @@ export class LeavingServices implements Drainer {
   }
 
   /**
-   * Takes a service out of traffic, in two steps. First announces it as draining, so that it gets no new
-   * clients, and waits for its current clients. Then withdraws it, so that returning clients of sticky
-   * pools get another server, and waits for the last requests. Resolves when the process may be stopped.
-   * Never rejects.
+   * Takes a service out of rotation in two steps. First, it announces that the service is draining, so
+   * that it gets no new clients, and waits for the current clients. Then it withdraws the service, so
+   * that returning clients with sticky sessions get another server, and waits for the last requests.
+   * Resolves when the process may be stopped, and never rejects.
    */
   async drain(service: ServiceStatus, signal: AbortSignal): Promise<void> {
     const { tags, serf, log, clock } = this.#deps
@@ -185,7 +194,8 @@ export class LeavingServices implements Drainer {
     const untilMs = clock.nowMs() + (isBroken(replaceCause) ? replaceCause.drainMs : spec.stop.drain)
     let leavingTraefik: Promise<void> | undefined
     try {
-      // A last server takes requests again while long ones are open, but a broken one must not.
+      // A pool's last server is put back in rotation while long requests are open, but a broken server
+      // must not be.
       const wasInTraffic = !tags.isDraining(service) && !isBroken(replaceCause)
       tags.drain(name, instance.id)
       const last = wasInTraffic
@@ -196,7 +206,8 @@ export class LeavingServices implements Drainer {
         ? 0
         : Math.min(untilMs - clock.nowMs(), last?.gracePeriodMs ?? Number.POSITIVE_INFINITY)
       const request = { ...address, phase: 'drain' } as const
-      // New requests wait while the last server drains, so that is always urgent.
+      // Don't use the grace period for a pool's last server. New requests are held while that server
+      // drains, so its drain is always urgent.
       if (service.gracePeriod !== undefined && last === undefined)
         await this.#waitThroughGracePeriod(service, request, drainMs, service.gracePeriod, signal)
       else {
@@ -215,7 +226,8 @@ export class LeavingServices implements Drainer {
       const outMs = isCut || isBroken(replaceCause) ? LAST_OUT_MS : OUT_MS
       const open = await this.#waitUntilUnused(service, { ...address, phase: 'out' }, outMs, signal)
       course.unfinished = open ?? last?.open ?? 0
-      // If gossip has ended meanwhile, the instance is killed after `stop.timeout`.
+      // This fails if gossip has stopped in the meantime, in which case the instance is killed after
+      // `stop.timeout`.
       if (isCut) this.#closeRequests(place, instance.id).catch(() => undefined)
     } catch (failure) {
       const fields = { service: name, reason: messageOf(failure) }
@@ -228,8 +240,8 @@ export class LeavingServices implements Drainer {
   }
 
   /**
-   * Waits until Traefik has stopped using the service. Then waits for `stop.delay`, so that open
-   * requests can end: Traefik does not report them. Never rejects.
+   * Waits until Traefik has stopped using the service. Then waits for `stop.delay` so that open
+   * requests can finish, because Traefik doesn't report them. Never rejects.
    */
   async #leaveTraefik(
     { name, spec }: ServiceStatus,
@@ -256,8 +268,8 @@ export class LeavingServices implements Drainer {
   }
 
   /**
-   * Waits until the new instance that replaces this replica is in traffic. A balancer probes a new
-   * server before it uses it, and until then the old instance is still needed.
+   * Waits until the new instance that replaces this replica is in rotation. A load balancer probes a
+   * new server before using it, and the old instance is still needed until then.
    */
   async #untilSuccessorServes(
     { name, instance }: Pick<ServiceStatus, 'name' | 'instance'>,
@@ -287,8 +299,8 @@ export class LeavingServices implements Drainer {
   }
 
   /**
-   * Runs `drainLastServer` if the service is the last server of its pool.
-   * @returns undefined if the pool has another server
+   * Runs `drainLastServer` if the service is the last server in its pool.
+   * @returns The server's remaining requests, or undefined if the pool has another server.
    */
   async #drainIfLast(
     service: ServiceStatus,
@@ -336,7 +348,8 @@ export class LeavingServices implements Drainer {
     const deps = { clock, ask, setDraining }
     const use = await drainLastServer(await ask(), untilMs, deps, signal)
     if (use === undefined || use.open === 0 || this.#deps.isRollingBack(name)) return use
-    // The two drains of a last server must fit into the supervisor's limit, too.
+    // Stop waiting for transfers one grace period early, so that the second drain of the last server
+    // also fits within the supervisor's time limit.
     const endMs = drainEndMs - use.gracePeriodMs
     await this.#waitForTransfers(service, place, endMs, course, signal, () => setDraining(false))
     if (isDraining) return use
@@ -344,7 +357,11 @@ export class LeavingServices implements Drainer {
     return await drainLastServer(await ask(), clock.nowMs() + use.gracePeriodMs, deps, signal)
   }
 
-  /** Asks the balancers for the uploads and downloads that are still moving. Never rejects. */
+  /**
+   * Asks the load balancers how many uploads and downloads are still in progress on a server. Never
+   * rejects.
+   * @returns The total, and `isComplete`, which is true if every load balancer responded.
+   */
   async countTransfers({ ip, port }: Address): Promise<{ transfers: number; isComplete: boolean }> {
     const { peers, serf } = this.#deps
     const responses = await peers.askBalancers(TRANSFERS_CALL, { ip, port }).catch(() => new Map())
@@ -353,9 +370,9 @@ export class LeavingServices implements Drainer {
   }
 
   /**
-   * Extends a drain while uploads or downloads are moving, up to `stop.transfers`.
-   * @param drainEndMs the clock time at which `stop.drain` ends
-   * @param beforeWait is called once, and only if there is something to wait for
+   * Extends a drain while uploads or downloads are in progress, for up to `stop.transfers`.
+   * @param drainEndMs The clock time at which `stop.drain` ends.
+   * @param beforeWait Called once before waiting, and only if there is a transfer to wait for.
    */
   async #waitForTransfers(
     { name, spec, transferPeriod }: ServiceStatus,
@@ -396,7 +413,10 @@ export class LeavingServices implements Drainer {
     eventLog.append({ kind: 'guard', guard: 'drain', what })
   }
 
-  /** Makes the balancers close the service's open requests. Many applications do not end while a connection is open, and the next instance needs their port. */
+  /**
+   * Makes the load balancers close the service's open requests, because many applications don't exit
+   * while a connection is open, and the next instance needs their port.
+   */
   async #closeRequests(place: Omit<PoolRequest, 'phase'>, instanceId: string): Promise<void> {
     const { serf, peers, clock, supervisor } = this.#deps
     for (let tries = 0; tries < CLOSE_TRIES_MAX; tries++) {
@@ -408,11 +428,11 @@ export class LeavingServices implements Drainer {
   }
 
   /**
-   * Waits until no balancer uses the service. Gives up when `drainMs` has passed and the signal
-   * `gracePeriod` has also aborted.
+   * Waits until no load balancer uses the service. Gives up once `drainMs` has passed and the
+   * `gracePeriod` signal has also aborted.
    *
-   * If a new instance replaces this one, WebSockets and sticky clients count only until `drainMs`.
-   * Otherwise they would keep the old instance in memory for an hour.
+   * If a new instance replaces this one, WebSockets and sticky clients are only waited for until
+   * `drainMs` has passed. Otherwise they would keep the old instance in memory for an hour.
    */
   async #waitThroughGracePeriod(
     service: ServiceStatus,
@@ -444,10 +464,10 @@ export class LeavingServices implements Drainer {
   }
 
   /**
-   * Waits until no balancer uses the service, and logs the progress. The time limit is `waitMs`, except
-   * that `stop.silent: wait` keeps waiting for a balancer that does not answer.
-   * @returns the number of requests that are still open, or undefined if that is unknown: some balancers
-   * do not answer, and the others report no use
+   * Waits until no load balancer uses the service, and logs the progress. The time limit is `waitMs`,
+   * except that `stop.silent: wait` keeps waiting for a load balancer that doesn't respond.
+   * @returns The number of requests that are still open. Undefined if that is unknown, because some
+   *   load balancers don't respond and the others report no use.
    */
   async #waitUntilUnused(
     { name, spec, isUnasked, gracePeriod }: ServiceStatus,
@@ -460,7 +480,8 @@ export class LeavingServices implements Drainer {
     const { phase } = request
     let misses = 0
     const queryBalancers = async () => {
-      // A late response is dropped. With a fixed time, a busy or distant balancer would never be heard.
+      // Lengthen the timeout after each missed response. Late responses are dropped, so a fixed timeout
+      // would never let a busy or distant load balancer respond.
       const timeoutMs = backoffMs({ minMs: QUERY_MS, maxMs: RESPONSE_MS }, misses)
       const responses = await peers.askBalancers({ ...SERVICE_CALL, timeoutMs }, request)
       const balancers = balancersIn(serf)
@@ -468,7 +489,8 @@ export class LeavingServices implements Drainer {
       return { responses, balancers }
     }
     const untilMs = clock.nowMs() + waitMs
-    const latestStopMs = phase === 'drain' ? untilMs + OUT_MS : untilMs // `out` follows `drain`
+    // The `out` phase follows the `drain` phase.
+    const latestStopMs = phase === 'drain' ? untilMs + OUT_MS : untilMs
     let nextLogMs = clock.nowMs() + LOG_AFTER_MS
     const keepsSessions = () =>
       phase === 'drain' && isUnasked === true && gracePeriod?.aborted === false
@@ -539,7 +561,7 @@ function openIn({ usedBy }: OpenRequests): number {
   return sumOf([...usedBy.values()], 'sessions')
 }
 
-/** Returns for example `3 open requests on lb-1, sticky clients on lb-2`. */
+/** Returns a description such as `3 open requests on lb-1, sticky clients on lb-2`. */
 function describeUse({ usedBy }: OpenRequests): string {
   const texts = [...usedBy].map(([balancer, { sessions }]) => {
     const users = sessions > 0 ? formatCount(sessions, 'open request') : 'sticky clients'

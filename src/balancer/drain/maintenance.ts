@@ -1,4 +1,7 @@
-/** Maintenance of a pool: all balancers answer its visitors with a page. Its servers stay as they are. */
+/**
+ * Implements maintenance mode, in which all load balancers respond to a pool's clients with a
+ * maintenance page. The pool's servers are not affected.
+ */
 import * as z from 'zod'
 import type { EventLog } from '../../base/event-log/index.ts'
 import {
@@ -34,11 +37,17 @@ interface MaintenanceDeps {
 type MaintenanceRequest = RequestOf<'POST /internal/maintenance'>
 type OwnBalancer = Pick<Balancer, 'setMaintenance' | 'httpPools' | 'hasProtectionLines'>
 
-/** While a pool is in maintenance, a balancer repeats its work this often. HAProxy may have been down, or a pool may be new. */
+/**
+ * While a pool is in maintenance mode, a load balancer reapplies the setting at this interval, because
+ * HAProxy may have been down or a pool may be new.
+ */
 const REPEAT_MS = 5_000
 const ASKING = { timeoutMs: 10_000 }
 
-/** The pools in maintenance. They are a table of the shared state, so each node has all of them. */
+/**
+ * Tracks which pools are in maintenance mode. They are stored in a table of the shared state, so every
+ * node knows all of them.
+ */
 export class Maintenance {
   readonly #deps: MaintenanceDeps
   readonly #table: Table<z.output<typeof StoredMaintenance>>
@@ -55,7 +64,7 @@ export class Maintenance {
     return new Map(this.#table.entries().map(({ name, value }) => [name, value.message]))
   }
 
-  /** Keeps this node's balancer up to date, until the scope ends. */
+  /** Applies changes of maintenance mode to this node's load balancer, until the scope ends. */
   follow(balancer: OwnBalancer, scope: Scope): void {
     this.#balancer = balancer
     scope.defer(
@@ -86,7 +95,11 @@ export class Maintenance {
     }
   }
 
-  /** Stores the change, and waits for each balancer. @throws NotFoundError, and the errors of `Table.set` */
+  /**
+   * Turns maintenance mode on or off in the shared state, and waits for each load balancer to apply the
+   * change.
+   * @throws NotFoundError, RefusedError, or the errors that `Table.set` throws.
+   */
   async #switch({ isOn = false, name, message, user }: MaintenanceRequest): Promise<MaintenanceResult> {
     const { serf, peers, state } = this.#deps
     state.assertCanWrite()
@@ -96,7 +109,7 @@ export class Maintenance {
     const before = [...(await ask()).responses.values()]
     if (before.length === 0) throw new RefusedError('no load balancer answered; nothing was changed')
     const known = before.flatMap(({ pools }) => pools.map(({ pool }) => pool))
-    // A pool that is gone can still have its entry.
+    // Include the stored entries, because a pool that no longer exists can still have one.
     const stored = isOn ? [] : [...this.pages().keys()].filter(pool => isMeant(pool, name))
     const pools = [...new Set([...known, ...stored])].sort()
     if (pools.length === 0)
@@ -134,7 +147,10 @@ export class Maintenance {
     return { pools, problem }
   }
 
-  /** Gives HAProxy the table. Never throws. @returns why that has failed */
+  /**
+   * Sends HAProxy the pools that are in maintenance mode. Never throws.
+   * @returns The error message if the update failed, or otherwise undefined.
+   */
   #update(actor = 'muster'): Promise<string | undefined> {
     return this.#updates.run(async () => {
       const author = { actor, causes: [{ what: 'maintenance mode was turned on or off' }] }
@@ -149,12 +165,18 @@ export class Maintenance {
   }
 }
 
-/** @param name a pool or an application. Undefined means all pools */
+/**
+ * Returns true if `name` selects the pool.
+ * @param name The name of a pool or an application. Undefined selects all pools.
+ */
 function isMeant(pool: string, name: string | undefined): boolean {
   return [undefined, pool, applicationOf(pool)].includes(name)
 }
 
-/** Returns why a balancer does not do what the operator wants. */
+/**
+ * Returns the reason why a load balancer hasn't applied the requested maintenance mode, or undefined if
+ * it has.
+ */
 function reasonIn({ pools, problem }: OwnMaintenance, isOn: boolean): string | undefined {
   if (pools.some(pool => pool.isOn !== isOn)) return 'the change has not reached it yet'
   const lacking = isOn ? pools.find(({ hasLines }) => !hasLines) : undefined

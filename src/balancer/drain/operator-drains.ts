@@ -37,28 +37,34 @@ interface OperatorDrainsDeps {
   readonly state: SharedState
 }
 
-/** The maximum number of drains that `list` returns. Each drain costs one request to every balancer. */
+/**
+ * The maximum number of drains that `list` returns. Each drain costs one request to every load
+ * balancer.
+ */
 const LIST_MAX = 64
 const LISTED_AT_ONCE_MAX = 8
-/** Maximum wait for a balancer's response. The balancer must query HAProxy before it can answer. */
+/**
+ * The longest time to wait for a load balancer's response. The load balancer has to query HAProxy
+ * before it can respond.
+ */
 const RESPONSE_MS = 2_000
 const USER_CHARACTERS_MAX = 64
 
 /**
- * Before a node leaves, it asks the balancers up to this many times whether enough servers would
- * remain. Responses can be lost.
+ * Before a node leaves, it asks the load balancers whether enough servers would remain. It asks up to
+ * this many times, because responses can be lost.
  */
 const LEAVE_TRIES = 3
 
 const FORCE_HINT = 'to continue anyway: --force --reason "why"'
 
-/** Maps the name of a balancer to its response. */
+/** Maps the name of each load balancer to its response. */
 type Responses = ReadonlyMap<string, OwnDrain>
 
 /**
- * Drains servers on every balancer, reports the progress, and undoes drains. Works on any agent. The
- * shared state replicates a drain to all nodes in the background. To avoid that delay, each command also
- * syncs the state directly with the balancers.
+ * Drains servers on every load balancer, reports the progress, and undoes drains. This works on any
+ * agent. The shared state replicates a drain to all nodes in the background, but to avoid that delay,
+ * each command also syncs the state directly with the load balancers.
  */
 export class OperatorDrains {
   readonly #deps: OperatorDrainsDeps
@@ -70,8 +76,9 @@ export class OperatorDrains {
   }
 
   /**
-   * Drains a server. If it is already drained, only reports the progress.
-   * @throws RefusedError if too few servers would be left, NotFoundError for an unknown server, KeyNeededError
+   * Drains a server, or only reports the progress if the server is already drained.
+   * @throws RefusedError if too few servers would remain, NotFoundError if the server is unknown, or
+   *   KeyNeededError.
    */
   async drain(request: DrainRequest): Promise<DrainReport> {
     const { state } = this.#deps
@@ -80,7 +87,8 @@ export class OperatorDrains {
     const before = await this.#ask(await this.#syncWithBalancers(), target)
     this.#assertKnown(target, before)
     const current = this.#drains.find(target)
-    // A second drain changes nothing, unless it is forced and the first one is not.
+    // Draining a server again changes nothing, unless the new drain is forced and the existing one
+    // isn't.
     if (current !== undefined && (current.forced || !request.force))
       return this.#report(current, before)
     if (!request.force) {
@@ -95,10 +103,10 @@ export class OperatorDrains {
   }
 
   /**
-   * Undoes the drains of a server, or only its drain in one pool. If a member has failed, balancers keep
-   * those of its servers out of traffic that were down. Undoing lets these servers take traffic again,
-   * too.
-   * @throws NotFoundError
+   * Undoes all of a server's drains, or only its drain in one pool. This also applies to a failed
+   * member: load balancers keep its servers out of rotation if they were down, and undoing lets those
+   * servers back in.
+   * @throws NotFoundError if there is nothing to undo.
    */
   async undo(request: Pick<DrainRequest, 'server' | 'pool' | 'user'>): Promise<UndoneDrains> {
     const target = this.#resolve(request)
@@ -132,7 +140,7 @@ export class OperatorDrains {
   async list(target?: DrainTarget): Promise<DrainList> {
     const wanted = target && this.#resolve(target)
     const answered = await this.#syncWithBalancers()
-    // Without a cluster key, the other balancers can have no drain to tell of.
+    // Without a cluster key, the other load balancers can't have any drains to report.
     const expected = this.#deps.peers.canAsk('POST /internal/state') ? balancersIn(this.#deps.serf) : []
     const silent = expected.filter(name => !answered.includes(name))
     const matching = this.#drainsOf(wanted)
@@ -145,9 +153,9 @@ export class OperatorDrains {
   }
 
   /**
-   * Checks that pools keep enough servers without this node, and still have a balancer.
-   * @param pools the pools of this balancer; empty if this node is not a balancer
-   * @throws RefusedError
+   * Checks that every pool would still have enough servers and a load balancer if this node left.
+   * @param pools This load balancer's pools. Empty if this node is not a load balancer.
+   * @throws RefusedError if the node must not leave.
    */
   async assertMayLeave(pools: readonly { name: string; servers: readonly unknown[] }[]): Promise<void> {
     const { serf } = this.#deps
@@ -160,7 +168,7 @@ export class OperatorDrains {
       throw new RefusedError(refusalText(`${reason}, which would stop receiving requests`))
     }
     this.#refuseIfNoOtherPlace({ server }, refusalText)
-    if (!isServerName(server)) return // no balancer accepts servers of such a member
+    if (!isServerName(server)) return // no load balancer accepts servers from a member with an invalid name
     const answered = new Set<string>()
     const isOneMissing = () => balancersIn(serf).some(name => !answered.has(name))
     for (let tries = 0; tries < LEAVE_TRIES && isOneMissing(); tries++) {
@@ -180,7 +188,10 @@ export class OperatorDrains {
     return remaining.filter(({ hasOtherPlace }) => hasOtherPlace).map(({ service }) => service)
   }
 
-  /** @throws RefusedError if the host has replicas that are needed, and no other host can run them */
+  /**
+   * Checks that other hosts can take over the replicas that the drain would remove.
+   * @throws RefusedError if a replica is needed and no other host can run it.
+   */
   #refuseIfNoOtherPlace(target: DrainTarget, refusalText: (reason: string) => string): void {
     const stuck = remainingReplicas(target, this.#deps.serf.members()).find(
       ({ hasOtherPlace }) => !hasOtherPlace,
@@ -194,7 +205,7 @@ export class OperatorDrains {
     )
   }
 
-  /** @returns the balancers that have answered */
+  /** Syncs the shared state with the load balancers, and returns the names of those that responded. */
   #syncWithBalancers(): Promise<string[]> {
     return this.#deps.state.syncWith(balancersIn(this.#deps.serf))
   }
@@ -212,9 +223,9 @@ export class OperatorDrains {
   }
 
   /**
-   * Asks a balancer to store the drain. Every agent chooses the balancer with the lowest name, so this
-   * one balancer checks concurrent drains one after the other.
-   * @throws RefusedError, or the errors of `Peers.ask`
+   * Asks a load balancer to store the drain. Every agent chooses the load balancer whose name sorts
+   * first, so that concurrent drains are checked one after another in the same place.
+   * @throws RefusedError, or the errors that `Peers.ask` throws.
    */
   async #storeOn(balancer: string, target: DrainTarget, request: DrainRequest): Promise<DrainRecord> {
     const { peers, state } = this.#deps
@@ -231,22 +242,26 @@ export class OperatorDrains {
     )
   }
 
-  /** Returns `user@node`, or only the node if the user is not known. */
+  /** Returns `user@node`, or only the node's name if the user is unknown. */
   #operatorOf(request: Pick<DrainRequest, 'user'>): string {
     const node = this.#deps.serf.local().name
     const user = request.user?.replaceAll(/\p{C}/gu, '').slice(0, USER_CHARACTERS_MAX)
     if (user === undefined || user === '') return node
-    return user.includes(`@${node}`) ? user : `${user}@${node}` // the dashboard names the node itself
+    // The dashboard already includes the node's name.
+    return user.includes(`@${node}`) ? user : `${user}@${node}`
   }
 
-  /** Returns all drains, or those of one server. */
+  /** Returns the drains that match `target`, or all drains if `target` is undefined. */
   #drainsOf(target: DrainTarget | undefined): DrainRecord[] {
     const matches = ({ server, pool }: DrainRecord) =>
       target === undefined || (server === target.server && (target.pool ?? pool) === pool)
     return this.#drains.all().filter(matches)
   }
 
-  /** Converts what an operator typed to names that balancers know. @throws NotFoundError */
+  /**
+   * Converts what an operator typed to the server and pool names that the load balancers use.
+   * @throws NotFoundError if a name is not valid.
+   */
   #resolve(input: DrainTarget): DrainTarget {
     const servers = namedServers(this.#deps.serf.members())
     const { server, pool } = { ...input, ...resolveServer(input.server, servers) }
@@ -256,7 +271,10 @@ export class OperatorDrains {
     return { server, pool }
   }
 
-  /** @throws NotFoundError if no balancer knows the server or has a drain for it */
+  /**
+   * Checks that the target is a server that can be drained.
+   * @throws NotFoundError if no load balancer knows the server or has a drain for it.
+   */
   #assertKnown({ server, pool }: DrainTarget, responses: Responses): void {
     const balancers = balancersIn(this.#deps.serf)
     if (balancers.length === 0)
@@ -268,11 +286,13 @@ export class OperatorDrains {
     const isKnownTo = ({ servers, drainedAtMs, addresses }: OwnDrain) =>
       servers > 0 || drainedAtMs !== undefined || addresses !== undefined
     if ([...responses.values()].some(isKnownTo)) return
-    // A dead server is not in HAProxy. The drain is active when it comes back.
+    // Also accept a failed member. Its servers aren't in HAProxy, but the drain takes effect when they
+    // return.
     const isInPool = (member: SerfMember) =>
       poolsIn(member).some(name => pool === undefined || name === pool)
     const members = this.#deps.serf.members()
-    // A host with `scale` can have no replica now, or only workers.
+    // Also accept a host that runs services with `scale`, which may currently have no replicas or only
+    // workers.
     const locals = [
       ...localReplicasIn(members.find(({ name }) => name === server) ?? { tags: {} }).values(),
     ]
@@ -338,18 +358,22 @@ export class OperatorDrains {
 }
 
 /**
- * Returns the shared addresses and connections that the balancer `server` still has. Prefers the response
- * of that balancer itself, because it knows its connections best.
+ * Returns the virtual IPs and connections that the load balancer named `server` still has. Its own
+ * response is preferred, because it has the most accurate count of its connections.
  */
 function addressUseIn(responses: Responses, server: string): AddressUse | undefined {
   return (responses.get(server) ?? [...responses.values()].find(({ addresses }) => addresses))
     ?.addresses
 }
 
-/** @throws RefusedError if the server is a balancer that cannot hand over its addresses safely */
+/**
+ * Checks that a load balancer that is being drained can safely hand over its virtual IPs.
+ * @throws RefusedError if it can't.
+ */
 function refuseIfAddressesStay(server: string, responses: Responses, yes: boolean | undefined): void {
   const own = responses.get(server)
-  // The fields of a refusal only go into a sentence, which takes any value.
+  // The cast is safe because the refusal's fields are only interpolated into a message, which accepts
+  // any value.
   const refusal = own?.moveRefusal as MoveRefusal | undefined
   const reason =
     own === undefined && (addressUseIn(responses, server)?.held ?? 0) > 0
@@ -362,7 +386,10 @@ function drainRefusalText({ server }: DrainTarget): (reason: string) => string {
   return reason => `${server} was not drained: ${reason}; ${FORCE_HINT}`
 }
 
-/** @throws RefusedError if too few servers would be left */
+/**
+ * Checks the load balancers' responses for a pool that would drop below `min_servers`.
+ * @throws RefusedError if there is such a pool.
+ */
 function refuseIfTooFewServers(
   responses: ReadonlyMap<string, Pick<OwnDrain, 'poolBelowMinimum'>>,
   refusalText: (reason: string) => string,

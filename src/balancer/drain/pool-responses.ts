@@ -6,22 +6,40 @@ import { unreadyPoolsIn } from '../../cluster/tags/index.ts'
 import type { LastServerUse, PoolResponse, PoolRequest } from './queries.ts'
 import { type PoolNeighbour, DisruptionBudget } from './disruption-budget.ts'
 
-/** The functions of this node's balancer that drains use. */
+/** The functions of this node's load balancer that drains use. */
 export interface BalancerForDrains {
-  /** @param pool leaves out the other pools */
+  /** Returns the status of all pools, or only of `pool` if it is given. */
   status(pool?: string): Pick<BalancerStatus, 'pools'>
-  /** Returns the open requests by `ip:port`. @throws MusterError if HAProxy does not answer */
+  /**
+   * Returns the open requests, keyed by `ip:port`.
+   * @throws MusterError if HAProxy doesn't respond.
+   */
   readonly countRequests: CountRequests
-  /** Counts the long sessions, by `backend/server`. @throws MusterError if HAProxy does not answer */
+  /**
+   * Counts the long-running sessions, keyed by `backend/server`.
+   * @throws MusterError if HAProxy doesn't respond.
+   */
   readonly longSessions: () => Promise<ReadonlyMap<string, LongSessions>>
-  /** The minimum number of servers in traffic. 0: the pool may be empty. */
+  /**
+   * Returns the minimum number of servers that must stay in rotation. Zero means that the pool may be
+   * empty.
+   */
   minServers(pool: string): number
   isSticky(pool: string): boolean
-  /** Counts the pool's failed requests since this agent's start. @throws MusterError if HAProxy does not answer */
+  /**
+   * Counts the pool's failed requests since this agent started.
+   * @throws MusterError if HAProxy doesn't respond.
+   */
   countFailed(pool: string): Promise<number>
-  /** Lets a server that failed too often take traffic again. @param endpoint `ip:port` */
+  /**
+   * Puts a server that was ejected for failing too often back in rotation.
+   * @param endpoint The server's `ip:port`.
+   */
   endEjection(pool: string, endpoint: string): void
-  /** Lets a failed member's server take traffic again, although it was down. @param endpoint `ip:port` */
+  /**
+   * Lets a failed member's server back into rotation, even though it was down.
+   * @param endpoint The server's `ip:port`.
+   */
   readmit(pool: string, endpoint: string): void
   updateServers(): void
 }
@@ -34,7 +52,10 @@ export type NamedServerStatus = ServerStatus & NamedServer
  */
 const GRACE_PERIOD_MS_MIN = 1_000
 
-/** Answers `POOL_CALL` on this balancer: for example, whether a service is in traffic, or may stop. */
+/**
+ * Responds to `POOL_CALL` queries on this load balancer, such as whether a service is in rotation or
+ * may stop.
+ */
 export class PoolResponses {
   readonly #balancer: BalancerForDrains
   readonly #isAvailable: (server: NamedServerStatus) => boolean
@@ -42,7 +63,10 @@ export class PoolResponses {
   readonly #budget = new DisruptionBudget()
   #isStopping = false
 
-  /** @param isAvailable returns false for a server that gets no new clients, or is about to get none */
+  /**
+   * @param isAvailable Returns false for a server that gets no new clients, or is about to stop getting
+   *   them.
+   */
   constructor(
     balancer: BalancerForDrains,
     isAvailable: (server: NamedServerStatus) => boolean,
@@ -57,19 +81,24 @@ export class PoolResponses {
     this.#isStopping = true
   }
 
-  /** @throws MusterError if HAProxy does not answer */
+  /**
+   * Responds to a query about one server in a pool.
+   * @throws MusterError if HAProxy doesn't respond.
+   */
   async answer({ phase, pool, ip, port }: PoolRequest): Promise<PoolResponse> {
     const found = this.#balancer.status(pool).pools.find(({ name }) => name === pool)
     const servers = (found?.servers ?? []).map(server => ({ ...server, pool }))
     const server = servers.find(server => server.ip === ip && server.port === port)
     const others = servers.filter(other => other !== server)
-    // Only somebody who has just replaced the service asks this. The failures were those of the old one.
+    // The `in` query is only sent right after the service was replaced, so any ejection was caused by
+    // the old instance and can be lifted.
     if (phase === 'in' && server !== undefined) this.#balancer.endEjection(pool, formatAddress(server))
     if (phase === 'close') await this.#balancer.countRequests([formatAddress({ ip, port })], 'close')
     const isDrained = server?.reason.code === 'drained' || server?.reason.code === 'disabled'
     const isLast =
       phase === 'last' && server !== undefined && !isDrained && !others.some(this.#isAvailable)
-    // Counting asks HAProxy, and 100 new replicas ask until they are in traffic.
+    // Count failed requests only when necessary, because counting queries HAProxy, and 100 new replicas
+    // may be polling until they are in rotation.
     const needsCount = phase === 'last' || (phase === 'in' && server?.state === 'ready')
     return {
       failed: needsCount ? await this.#balancer.countFailed(pool) : undefined,
@@ -91,11 +120,12 @@ export class PoolResponses {
 
   #askBudget(server: NamedServerStatus, others: readonly NamedServerStatus[]): string | undefined {
     const { pool } = server
-    // An outdated server gets traffic only after this one has stopped, so nobody waits for it.
+    // Don't wait for an outdated server, because it only gets traffic after the asking server has
+    // stopped.
     const isExpected = ({ liveness, reason }: ServerStatus) =>
       liveness === 'alive' && reason.code !== 'outdated'
     const present = others.filter(other => isExpected(other) || this.#isAvailable(other))
-    // These members run a service of the pool that is not ready.
+    // These members run a service for this pool that is not ready.
     const unready = this.#deps.serf
       .members()
       .filter(member => member.status === 'alive' && unreadyPoolsIn(member).includes(pool))
@@ -108,7 +138,10 @@ export class PoolResponses {
   }
 }
 
-/** True if the balancer has found the server broken. A hang counts only when it is confirmed, because a new server is often silent for seconds while it loads its code. */
+/**
+ * Returns true if the load balancer ejected the server as broken. A hang only counts once it is
+ * confirmed, because a new server often doesn't respond for several seconds while it loads its code.
+ */
 function isFoundBroken({ state, reason }: ServerStatus): boolean {
   return reason.code === 'ejected' && (reason.cause === 'failing' || state === 'maint')
 }

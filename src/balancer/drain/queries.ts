@@ -1,6 +1,6 @@
 /**
- * The queries that a host sends to all balancers before it stops a service or leaves the cluster. These
- * queries need no cluster key.
+ * The queries that a host sends to all load balancers before it stops a service or leaves the cluster.
+ * These queries don't need a cluster key.
  */
 import { isIP } from 'node:net'
 import * as z from 'zod'
@@ -11,57 +11,62 @@ import { isServerName } from '../pool/index.ts'
 import type { Call } from '../../cluster/peers/index.ts'
 import type { PoolBelowMinimum } from './sentences.ts'
 
-/** Maximum wait for a response. A balancer must query HAProxy before it can answer. */
+/**
+ * The longest time to wait for a response. A load balancer has to query HAProxy before it can respond.
+ */
 export const RESPONSE_MS = 1_000
 /**
- * How long a stopping service waits for the balancers' responses at first. It is also the minimum time
- * from one query to the next.
+ * How long a stopping service initially waits for the load balancers' responses. This is also the
+ * minimum time between two queries.
  */
 export const QUERY_MS = 250
 
-/** Asks whether a balancer still uses a stopping service. */
+/** Asks whether a load balancer still uses a service that is stopping. */
 export interface ServiceDrainRequest extends Address {
   /**
-   * The step of the drain:
-   * - `drain`: only clients of sticky pools may still use the service
+   * The phase of the drain:
+   * - `drain`: only clients with sticky sessions may still use the service
    * - `out`: no client may use the service
    */
   readonly phase: 'drain' | 'out'
-  /** True if the response should include `tunnels`. To count them, HAProxy must list all its sessions. */
+  /**
+   * True if the response should include `tunnels`. To count them, HAProxy must list all its sessions.
+   */
   readonly withTunnels?: boolean | undefined
 }
 
 /**
  * A query about one service in its pool. `phase` selects the question:
- * - `in`: does the service get traffic?
- * - `budget`: may it stop now?
- * - `last`: is it the pool's last server?
- * - `close`: not a question. Closes the service's open requests, if it is out of traffic.
+ * - `in`: Is the service in rotation?
+ * - `budget`: May the service stop now?
+ * - `last`: Is the service the pool's last server?
+ * - `close`: A command rather than a question. It closes the service's open requests, if the service is
+ *   out of rotation.
  */
 export interface PoolRequest extends Address {
   readonly phase: 'in' | 'budget' | 'last' | 'close'
   readonly pool: string
 }
 
-/** A balancer's response to a `PoolRequest`. */
+/** A load balancer's response to a `PoolRequest`. */
 export interface PoolResponse {
-  /** True if the balancer has the pool, and is not stopping. Otherwise its response is ignored. */
+  /** True if the load balancer has the pool and is not stopping. Otherwise its response is ignored. */
   readonly hasPool: boolean
   readonly isInTraffic: boolean
   /** True if an operator has drained the server. */
   readonly isDrained: boolean
-  /** True if outlier detection has taken the server out of traffic, because it fails or hangs. */
+  /** True if outlier detection took the server out of rotation because it returns errors or hangs. */
   readonly isEjected: boolean
-  /** The member whose server must take traffic again before the asking service may stop. */
+  /** The member whose server must return to rotation before the service that is asking may stop. */
   readonly awaits?: string | undefined
   /**
-   * The number of the pool's failed requests since the balancer's agent started. Set only in the phases
-   * `in` and `last`.
+   * The number of failed requests in the pool since the load balancer's agent started. Only set in the
+   * `in` and `last` phases.
    */
   readonly failed?: number | undefined
   /**
-   * The open requests of the server. Set only in the phase `last`, and only if no other server of the
-   * pool takes new clients.
+   * The server's open requests. Only set in the `last` phase, and only if no other server in the pool
+   * accepts new clients.
    */
   readonly last?: LastServerUse | undefined
 }
@@ -69,24 +74,35 @@ export interface PoolResponse {
 /** The open requests of a pool's last server. */
 export interface LastServerUse {
   /**
-   * The longest time that the drain may keep the server out of traffic. It is half of `hold.time`, and
-   * at least 1 s. The other half is left for the start of the next instance.
+   * The longest time that the drain may keep the server out of rotation. It is half of `hold.time`, and
+   * at least 1 second. The other half is left for starting the next instance.
    */
   readonly gracePeriodMs: number
-  /** `open` counts the open requests. `long` counts those that are older than `gracePeriodMs`. */
+  /**
+   * The number of open requests. `long` is the number of open requests that are older than
+   * `gracePeriodMs`.
+   */
   readonly open: number
   readonly long: number
 }
 
 export interface ServiceDrainResponse
   extends Pick<OwnDrain, 'sessions' | 'hasStickyClients' | 'poolBelowMinimum'> {
-  /** Only in a sticky pool: the time since the server's last request, at most `STICKY_SESSION_MS`. */
+  /**
+   * The time since the server's last request, capped at `STICKY_SESSION_MS`. Only set for a pool with
+   * sticky sessions.
+   */
   readonly quietMs?: number | undefined
-  /** Only if asked for: the part of `sessions` that are WebSockets, or connections of mode tcp. */
+  /**
+   * How many of the `sessions` are WebSockets or TCP-mode connections. Only set if the request had
+   * `withTunnels`.
+   */
   readonly tunnels?: number | undefined
 }
 
-/** Returns the first pool that would have too few servers, according to the balancers' responses. */
+/**
+ * Returns the first pool that would have too few servers, according to the load balancers' responses.
+ */
 export function findPoolBelowMinimum(
   responses: Iterable<readonly [balancer: string, Pick<OwnDrain, 'poolBelowMinimum'>]>,
 ): PoolBelowMinimum | undefined {
@@ -107,7 +123,7 @@ const address = {
 }
 const poolBelowMinimum = z.object({ pool, has: count, drained: count, min: count }).optional()
 
-/** Asks a balancer whether it still uses a stopping service. */
+/** Asks a load balancer whether it still uses a service that is stopping. */
 export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainResponse> = {
   name: 'service-use',
   request: z.object({
@@ -128,7 +144,7 @@ export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainResponse> = {
   timeoutMs: QUERY_MS,
 }
 
-/** Asks a balancer how many uploads and downloads of a service are still moving. */
+/** Asks a load balancer how many of a service's uploads and downloads are still in progress. */
 export const TRANSFERS_CALL: Call<Address, { readonly transfers: number }> = {
   name: 'transfers',
   request: z.object(address),
@@ -144,7 +160,7 @@ export const TRAEFIK_CALL: Call<Address, { readonly isInUse: boolean }> = {
   timeoutMs: RESPONSE_MS,
 }
 
-/** Asks a balancer about a service in its pool. `PoolRequest` lists the questions. */
+/** Asks a load balancer about a service in one of its pools. `PoolRequest` lists the questions. */
 export const POOL_CALL: Call<PoolRequest, PoolResponse> = {
   name: 'pool',
   request: z.object({ ...address, phase: z.enum(['in', 'budget', 'last', 'close']), pool }),
@@ -160,7 +176,10 @@ export const POOL_CALL: Call<PoolRequest, PoolResponse> = {
   timeoutMs: RESPONSE_MS,
 }
 
-/** Asks whether the pools keep their minimum without a member's servers. The request is the member's name. */
+/**
+ * Asks a load balancer whether its pools would keep `min_servers` without a member's servers. The
+ * request is the member's name.
+ */
 export const LEAVE_CALL: Call<string, Pick<OwnDrain, 'poolBelowMinimum'>> = {
   name: 'leave',
   request: z.string().refine(isServerName),

@@ -1,6 +1,6 @@
 /**
- * The drain of a host that runs services with `scale`. First, other hosts start replacements for its
- * replicas. Only then does the host drain its own replicas.
+ * Tracks the drain of a host that runs services with `scale`. Other hosts first start replacements for
+ * its replicas, and only then does the host drain those replicas.
  */
 import { localReplicasIn } from '../../cluster/tags/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
@@ -12,7 +12,7 @@ export interface RemainingReplicas {
   readonly service: string
   readonly pool: string | undefined
   readonly count: number
-  /** False if no other host has capacity, and the cluster needs these replicas. */
+  /** False if the cluster needs these replicas and no other host has the capacity to run them. */
   readonly hasOtherPlace: boolean
 }
 
@@ -34,7 +34,8 @@ export function remainingReplicas(
       )
       const staying = others.filter(({ isDrained }) => !isDrained)
       const replicas = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)
-      // A host that has just started does not know its capacity yet.
+      // Assume that a host has capacity unless it gives an unschedulable reason, because a host that
+      // just started doesn't know its capacity yet.
       const hasCapacity = staying.some(
         ({ capacity, unschedulable }) => capacity > 0 || unschedulable === undefined,
       )

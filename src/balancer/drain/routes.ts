@@ -5,7 +5,10 @@ const target = { server: params.text, pool: params.filter }
 const responses = () => import('./responses.ts')
 
 export const DRAIN_ROUTES = {
-  /** Tells how this balancer alone uses a server, and whether it could do without it. */
+  /**
+   * Reports how this particular load balancer uses a server, and whether its pools would have enough
+   * servers without it.
+   */
   'GET /internal/own-drain': {
     rights: ['socket', 'cluster'],
     isCommand: false,
@@ -14,7 +17,9 @@ export const DRAIN_ROUTES = {
     hasSentences: true,
     isForBalancers: true,
   },
-  /** Stores a drain for the whole cluster, unless too few servers would be left on this balancer. */
+  /**
+   * Stores a drain for the whole cluster, unless this load balancer would have too few servers left.
+   */
   'POST /internal/own-drain': {
     rights: ['socket', 'cluster'],
     isCommand: false,
@@ -29,13 +34,19 @@ export const DRAIN_ROUTES = {
     hasSentences: true,
     isForBalancers: true,
   },
-  /** Refuses if a pool needs this node's servers, or has no other balancer, or a shared address cannot move. */
+  /**
+   * Checks whether this node may leave. Refuses if a pool needs this node's servers, a pool has no
+   * other load balancer, or a virtual IP cannot be moved.
+   */
   'POST /internal/leave-check': {
     rights: ['socket'],
     query: z.object({ force: params.flag, yes: params.flag, reason: params.reason }),
     response: async () => (await responses()).LeaveAllowed,
   },
-  /** Begins or ends the maintenance of a pool, or of an application's pools, and waits for all balancers. */
+  /**
+   * Turns maintenance mode on or off for a pool or for an application's pools, and waits for all load
+   * balancers.
+   */
   'POST /internal/maintenance': {
     rights: ['socket'],
     query: z.object({
@@ -46,7 +57,10 @@ export const DRAIN_ROUTES = {
     }),
     response: async () => (await responses()).MaintenanceResult,
   },
-  /** Tells which pools a name means on this balancer, and whether its HAProxy has them in maintenance. */
+  /**
+   * Reports which of this load balancer's pools match a name, and whether its HAProxy has them in
+   * maintenance mode.
+   */
   'GET /internal/own-maintenance': {
     rights: ['socket', 'cluster'],
     isCommand: false,

@@ -1,5 +1,6 @@
 /**
- * The texts of this module: alerts while a service waits to stop, and the reason for refusing a drain.
+ * The messages of this module: the alerts for a service that is waiting to stop, and the reason for
+ * refusing a drain.
  */
 import {
   type AlertTypes,
@@ -16,29 +17,35 @@ import { OF_SERVICE } from '../../host/supervisor/sentences.ts'
 /** The server counts of a pool that a drain would leave below `min_servers`. */
 export interface ServerCounts {
   readonly pool: string
-  /** Servers in traffic now. */
+  /** The number of servers that are in rotation now. */
   readonly has: number
-  /** Servers that the drain would take out of traffic. */
+  /** The number of servers that the drain would take out of rotation. */
   readonly drained: number
   readonly min: number
 }
 
-/** After a drain, only `left` servers would remain in a pool of `balancer`. */
+/**
+ * The reason for refusing a drain: only `left` servers would remain in a pool on the load balancer
+ * named in `balancer`.
+ */
 export type PoolBelowMinimum = Omit<ServerCounts, 'drained'> & {
   readonly code: 'below-minimum'
   readonly balancer: string
-  /** The number of servers that the drain would take out of traffic (`ServerCounts.drained`). */
+  /**
+   * The number of servers that the drain would take out of rotation (the same as
+   * `ServerCounts.drained`).
+   */
   readonly without: number
   readonly left: number
 }
 
-/** A service cannot stop yet. */
+/** An alert about a service that cannot stop yet. */
 export type DrainAlert =
-  /** A service cannot be stopped yet, because the balancers in `silent` do not answer. */
+  /** A service cannot stop yet, because the load balancers listed in `silent` don't respond. */
   | { readonly code: 'stop-waits'; readonly service: string; readonly silent: readonly string[] }
   /**
-   * A service cannot stop until the server of `member` takes traffic. Otherwise the pool would have too
-   * few servers.
+   * A service cannot stop until the server on `member` is in rotation, because the pool would otherwise
+   * have too few servers.
    */
   | { readonly code: 'budget-waits'; readonly service: string; readonly member: string }
 
@@ -76,7 +83,7 @@ export const toSentence = sentenceMaker<DrainAlert | PoolBelowMinimum>({
   code: { ...DRAIN_ALERTS, ...DRAIN_SENTENCES },
 })
 
-/** Returns for example `2 uploads or downloads`, or undefined if the number is not known. */
+/** Returns a description such as `2 uploads or downloads`, or undefined if the number is unknown. */
 export function describeTransfers(transfers: number | undefined): string | undefined {
   return transfers === 1
     ? '1 upload or download'

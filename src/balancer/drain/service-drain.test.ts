@@ -8,7 +8,7 @@ import {
   withStickySessions,
 } from './service-drain.ts'
 
-/** Every wait is over at once, and that much later. */
+/** Returns a clock whose timers fire immediately and advance the time by their delay. */
 function hurriedClock(): Clock & { nowMs(): number } {
   let nowMs = 0
   return {
@@ -30,7 +30,10 @@ interface FakeBalancers {
   readonly ask: QueryBalancers
 }
 
-/** @param text `REQUESTS[ STICKY[ POOL HAS DRAINED MIN]]` */
+/**
+ * Parses a load balancer's response from a short notation.
+ * @param text `REQUESTS[ STICKY[ POOL HAS DRAINED MIN]]`
+ */
 function responseFrom(text: string): ServiceDrainResponse {
   const [sessions, sticky, pool, has, drained, min] = text.split(' ')
   const poolBelowMinimum =
@@ -41,8 +44,8 @@ function responseFrom(text: string): ServiceDrainResponse {
 }
 
 /**
- * Balancers that give these responses, question by question; the last response stays. `undefined`: the
- * balancer does not answer.
+ * Returns fake load balancers that each give their next response on every query, and then keep
+ * repeating the last one. `undefined` means that the load balancer doesn't respond.
  */
 function fakeCluster(responses: Record<string, readonly (string | undefined)[]>): FakeBalancers {
   const responseOf = (
@@ -112,7 +115,7 @@ test('when the time is up, the result has the last response of each balancer', a
   })
 })
 
-/** The silent balancers after each question; only changes. */
+/** Records the list of unresponsive load balancers after each query in which that list changed. */
 function silences() {
   const named: string[][] = []
   const afterQuery = ({ silent }: { readonly silent: readonly string[] }) => {
@@ -140,7 +143,7 @@ test('with `silent: wait` a service waits until silent balancers answer or have 
     ifSilent: 'wait',
     afterQuery: now => {
       afterQuery(now)
-      if (now.silent.length > 0) failing.alive = ['a'] // its failure is found
+      if (now.silent.length > 0) failing.alive = ['a'] // Gossip declares b failed.
     },
   })
   expect(outcome).toEqual({

@@ -1,6 +1,6 @@
 /**
- * Waits until no balancer uses a service of this host, so that its process can be stopped.
- * Repeats the query, because each balancer answers a Serf query only once.
+ * Waits until no load balancer uses one of this host's services, so that its process can be stopped.
+ * The query has to be repeated, because each load balancer responds to a Serf query only once.
  */
 import { backoffMs, type Clock, sleep } from '../../base/tools/index.ts'
 import { STICKY_SESSION_MS } from '../pool/index.ts'
@@ -13,52 +13,56 @@ import {
 import type { PoolBelowMinimum } from './sentences.ts'
 
 /**
- * The time from one query to the next doubles up to this maximum. More queries would overload
- * gossip, which can spread only about ten new ones a second (docs/decisions/0004).
+ * The time between queries doubles up to this maximum. More frequent queries would overload gossip,
+ * which can only spread about ten new queries per second (docs/decisions/0004).
  */
 const PAUSE_MS_MAX = 1_000
 /**
- * In a long drain, the pause between queries grows to a thirtieth of the time that the drain has lasted,
- * and to at most 10 s. Many replicas can be draining for hours.
+ * In a long drain, the delay between queries grows to one thirtieth of the drain's duration so far, up
+ * to 10 seconds, because many replicas may be draining for hours.
  */
 const LONG_PAUSE = { share: 1 / 30, msMax: 10_000 }
 /**
- * In phase `out`, this many queries in a row must find no requests. One is not enough, because
- * HAProxy counts a request only after connecting to the server.
+ * In the `out` phase, this many consecutive queries must find no requests. One query isn't enough,
+ * because HAProxy only counts a request once it has connected to the server.
  */
 const QUERIES_WITHOUT_USE_MIN = 2
-/** A balancer counts as silent after this time without a response. One lost packet is normal. */
+/**
+ * A load balancer counts as silent after this long without a response. The delay is needed because a
+ * single lost packet is normal.
+ */
 const SILENT_MS = 1_000
 
 export interface ServiceUse {
-  /** Balancer → its response. Contains only balancers that still use the service. */
+  /** The responses of the load balancers that still use the service, by load balancer name. */
   readonly usedBy: ReadonlyMap<string, ServiceDrainResponse>
-  /** Balancers that do not answer. */
+  /** The names of the load balancers that don't respond. */
   readonly silent: readonly string[]
   readonly poolBelowMinimum: PoolBelowMinimum | undefined
 }
 
 export interface WaitOptions {
-  /** Clock time at which the waiting ends. Default: no time limit. */
+  /** The clock time at which to stop waiting. By default, there is no time limit. */
   readonly untilMs?: number
   /**
-   * With `wait`, the waiting continues after `untilMs` while a balancer is alive but does not answer.
+   * What to do if a load balancer is alive but doesn't respond. With `wait`, the wait continues even
+   * after `untilMs`.
    */
   readonly ifSilent?: 'proceed' | 'wait'
   readonly afterQuery?: (use: ServiceUse) => void
 }
 
-/** Sends one query to all alive balancers. */
+/** Sends one query to all load balancers that are alive. */
 export type QueryBalancers = () => Promise<{
   readonly balancers: readonly string[]
   readonly responses: ReadonlyMap<string, ServiceDrainResponse>
 }>
 
 /**
- * Wraps `query`, so that a server of a sticky pool counts as used until it has had no request for
- * `STICKY_SESSION_MS`. HAProxy forgets the time of the last request at each reload. So the wrapper
- * remembers that time itself, and starts counting no earlier than at this call.
- * @param isWanted while it returns false, the responses pass through unchanged
+ * Wraps `query` so that a server in a pool with sticky sessions counts as in use until it has had no
+ * request for `STICKY_SESSION_MS`. HAProxy forgets the time of the last request at every reload, so the
+ * wrapper tracks that time itself, and starts counting no earlier than this call.
+ * @param isWanted While this returns false, the responses are passed through unchanged.
  */
 export function withStickySessions(
   query: QueryBalancers,
@@ -80,7 +84,7 @@ export function withStickySessions(
   }
 }
 
-/** Repeats the query until no balancer uses the service, the time is up or `signal` aborts. */
+/** Repeats the query until no load balancer uses the service, the time is up, or `signal` aborts. */
 export async function waitUntilUnused(
   queryBalancers: QueryBalancers,
   phase: ServiceDrainRequest['phase'],
@@ -89,7 +93,7 @@ export async function waitUntilUnused(
   { untilMs = Number.POSITIVE_INFINITY, ifSilent = 'proceed', afterQuery }: WaitOptions = {},
 ): Promise<ServiceUse> {
   const lastResponses = new Map<string, ServiceDrainResponse>()
-  /** Balancer → time of the first query that it has not answered. */
+  /** Maps each load balancer that isn't responding to the time of the first query that it missed. */
   const noResponseSinceMs = new Map<string, number>()
   let pauses = 0
   let queriesWithoutUse = 0
@@ -129,8 +133,8 @@ export async function waitUntilUnused(
 }
 
 /**
- * Combines the last responses of the balancers.
- * @param silent the balancers that have stopped answering. Their old responses are ignored
+ * Combines the load balancers' last responses.
+ * @param silent The load balancers that stopped responding. Their earlier responses are ignored.
  */
 function serviceUse(
   balancers: readonly string[],

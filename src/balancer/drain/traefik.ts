@@ -4,13 +4,13 @@ import { traefikAgentsIn } from '../../cluster/tags/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import { TRAEFIK_CALL } from './queries.ts'
 
-/** The pause between two queries about Traefik. Traefik itself polls at most once a second. */
+/** The delay between two queries about Traefik. Traefik itself polls at most once a second. */
 const POLL_MS = 500
 
 /**
- * Waits until each Traefik has fetched a configuration that no longer contains `server`. Asks at least
- * once.
- * @returns the agents that have not confirmed this when `untilMs` is reached or `signal` aborts
+ * Waits until every Traefik instance has fetched a configuration that no longer contains `server`.
+ * Sends at least one query.
+ * @returns The agents that haven't confirmed this by the time `untilMs` is reached or `signal` aborts.
  */
 export async function waitForTraefik(
   server: Address,

@@ -48,7 +48,7 @@ test('no request can fake a line or a field of the access log, or write its quer
   const balancer = await start()
   balancer.setServers([server])
   await until(async () => (await get(port)).status === 200)
-  // HAProxy writes a line after it has answered.
+  // HAProxy writes the log line only after it has responded.
   await until(() => log.lines().some(line => balancer.readAccessLine(line)?.status === 200))
   const before = log.lines().length
   const targets = [
@@ -60,10 +60,12 @@ test('no request can fake a line or a field of the access log, or write its quer
     '*',
     '/\xff',
   ]
-  // With another method, newer versions of HAProxy refuse the target `*`.
+  // The method is OPTIONS because newer versions of HAProxy refuse the target `*` with any other
+  // method.
   for (const [index, target] of targets.entries()) {
     await send(port, `OPTIONS ${target} HTTP/1.1\r\nHost: x\r\n\r\n`)
-    await until(() => log.lines().length > before + index) // so the lines keep their order
+    // Wait for each line, so that the lines stay in order.
+    await until(() => log.lines().length > before + index)
   }
   const found = log.lines().slice(before)
   expect(found).toHaveLength(targets.length)

@@ -1,4 +1,4 @@
-/** Interprets the lines of HAProxy's access log. Pure. */
+/** Interprets the lines of HAProxy's access log. This file does no I/O. */
 import { type AccessLine, parseAccessLine } from './file/access-log.ts'
 import { poolOf } from '../pool/index.ts'
 import type { Reconciler } from './apply/reconciler.ts'
@@ -6,31 +6,44 @@ import type { Reconciler } from './apply/reconciler.ts'
 /** A request in the access log. */
 export interface AccessRecord extends Omit<AccessLine, 'backend' | 'address' | 'server' | 'isUpload'> {
   readonly pool: string
-  /** The name of the server's member, or its address if the member is not known any more. */
+  /** The name of the server's member, or the server's address if the member is no longer known. */
   readonly server: string | undefined
   /** The server's `ip:port`. */
   readonly address?: string | undefined
   /**
-   * True if this request may be what crashes the servers. HAProxy was allowed to retry it, and even on
-   * the last attempt the server closed the connection without a response.
+   * True if this request may be what is crashing the servers: HAProxy was allowed to retry it, and even
+   * on the last attempt the server closed the connection without responding.
    */
   readonly isSuspect: boolean
-  /** True for an upload that got a 504. HAProxy 2.6 cannot tell whether its client or its server was silent. */
+  /**
+   * True for an upload that got a 504 response. HAProxy 2.6 cannot tell whether it was the client or
+   * the server that stalled.
+   */
   readonly isStalledUpload: boolean
-  /** True for any other 504 of `muster_watch`. HAProxy's counters of the server lack such a timeout. */
+  /**
+   * True if the Lua action `muster_watch` responded with 504 to a request that isn't an upload.
+   * HAProxy's counters for the server don't include such a timeout.
+   */
   readonly isUncountedTimeout: boolean
 }
 
 /**
- * Maps the status of a response from the Lua action `muster_watch` to HAProxy's termination state for the
- * same failure. `SH`: the server closed the connection. `sH`: the server timed out.
+ * Maps the status of a response from the Lua action `muster_watch` to HAProxy's termination state for
+ * the same failure. `SH` means that the server closed the connection, and `sH` that the server timed
+ * out.
  */
 const WATCH_ENDINGS: Readonly<Record<number, string>> = { 502: 'SH', 504: 'sH' }
 
-/** A response that has run for this long is a stream, and no early response. */
+/**
+ * A response whose body took at least this long is considered a stream, rather than an early response
+ * to an upload.
+ */
 const STREAM_MS_MIN = 1_000
 
-/** @returns undefined if the line is not from the access log */
+/**
+ * Parses a line of HAProxy's access log, and resolves its backend and server to a pool and a member.
+ * @returns Undefined if the line is not from the access log.
+ */
 export function accessRecordOf(
   line: string,
   { decisions, layout }: Pick<Reconciler, 'decisions' | 'layout'>,
@@ -45,7 +58,8 @@ export function accessRecordOf(
     (layout.usesSlots ? address : server)
   const hasServer = server !== '<NOSRV>' && server !== 'muster_queue'
   const isRetried = layout.config.pools[pool]?.retries.attempts !== 0
-  // `muster_watch` has answered for a server that closed the connection, or was too slow.
+  // The termination state `LH` means that `muster_watch` responded in place of a server that closed the
+  // connection or was too slow.
   const isWatched = hasServer && request.ending === 'LH'
   const loggedEnding = isEarlyResponse(found) ? '--' : request.ending
   const ending = (isWatched ? WATCH_ENDINGS[request.status] : undefined) ?? loggedEnding
@@ -64,8 +78,9 @@ export function accessRecordOf(
 }
 
 /**
- * A server may answer an upload that it has not read, and close the connection (RFC 9112, section 9.6).
- * HAProxy then logs the same as for a response that breaks off. Such a request counts by its status alone.
+ * Returns true if the server responded to an upload without reading all of it and then closed the
+ * connection, which RFC 9112, section 9.6 allows. HAProxy logs this like an interrupted response, but
+ * such a request is judged only by its status code.
  */
 function isEarlyResponse({ isUpload, ending, status, bodyMs = 0 }: AccessLine): boolean {
   const isStream = status < 300 && bodyMs >= STREAM_MS_MIN

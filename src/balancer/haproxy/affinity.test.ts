@@ -1,4 +1,7 @@
-/** During a deploy, a real HAProxy sends the scripts and fetches of a page to the server that made the page. */
+/**
+ * Uses a real HAProxy to check that during a deploy, a page's scripts and fetches go to the server that
+ * served the page.
+ */
 // @module-tag system
 import type { RequestListener } from 'node:http'
 import { afterEach, expect, test } from 'vitest'
@@ -40,7 +43,10 @@ async function shopWith(servers: readonly WantedServer[], settings: { sticky?: '
     for (let i = 0; i < 9; i++) seen.add((await ask(...request)).server)
     return [...seen].sort()
   }
-  /** The entries expire, and no sample renews them here. So each check begins with this. */
+  /**
+   * Marks the pool as deploying. Each check calls this again, because HAProxy's entries for the deploy
+   * expire, and these tests take no samples that would renew them.
+   */
   const deploy = (wanted = servers) => {
     balancer.setServers(wanted, { deployingPools: new Set([POOL]) })
     return balancer.whenIdle()

@@ -1,4 +1,7 @@
-/** Ordinary web applications work with the built-in template: streams, slow forms, gRPC, an own error page. */
+/**
+ * Checks that ordinary web applications work with the built-in template, including event streams, slow
+ * forms, gRPC and custom error pages.
+ */
 // @module-tag system
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
@@ -28,7 +31,8 @@ test('an event stream may be silent for longer than timeouts.server', async () =
   const site = await siteWith(servers, { pools: { web: { timeouts: { server: '1s' } } } })
   const events = curl('-H', 'Accept: text/event-stream', site.https)
   await until(() => sendEvent !== undefined)
-  expect(await curl(...STATUS, `${site.http}/slow`)).toBe('504 ') // the time limit has passed
+  // This timeout shows that `timeouts.server` has elapsed.
+  expect(await curl(...STATUS, `${site.http}/slow`)).toBe('504 ')
   sendEvent?.()
   expect(await events).toBe('data: 1\n\ndata: 2\n\n')
 })

@@ -1,4 +1,4 @@
-/** Interprets the backends and addresses in HAProxy's file. Pure. */
+/** Interprets the backends and addresses in HAProxy's configuration file, without any I/O. */
 import { type Address, formatAddress } from '../../base/tools/index.ts'
 import {
   AFFINITY_TABLE,
@@ -29,10 +29,11 @@ const TABLES = [
 ]
 
 /**
- * Returns the name under which a backend's requests are counted: its pool, or else the backend's name.
- * @returns undefined for the backends whose requests are not counted:
- * - the dashboard, Muster's stick tables, its own requests and `NO_SITE_POOL`
- * - a statistics page, because it answers a browser's `/favicon.ico` with 503
+ * Returns the name under which a backend's requests are counted: the backend's pool if it has one, or
+ * else the backend's name.
+ * @returns undefined for backends whose requests are not counted:
+ * - the dashboard, Muster's stick tables, Muster's own requests and `NO_SITE_POOL`
+ * - a statistics page, because it responds to a browser's request for `/favicon.ico` with 503
  */
 export function poolOfBackend(backend: string, layout: Layout, loaded: Loaded): string | undefined {
   const name = poolOf(backend)
@@ -44,7 +45,7 @@ export function poolOfBackend(backend: string, layout: Layout, loaded: Loaded): 
   return backend === DASHBOARD_BACKEND || isStatisticsPage(loaded, backend) ? undefined : name
 }
 
-/** Returns a function that tells whether HAProxy itself listens at an address. */
+/** Returns a function that tests whether HAProxy itself listens on an address. */
 export function frontendTest(loaded: Loaded, nodeIp: string): (address: Address) => boolean {
   const binds = new Set(
     bindAddresses(loaded.filter(({ title }) => !title.startsWith('backend '))).map(bind =>

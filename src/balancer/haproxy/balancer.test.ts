@@ -28,7 +28,7 @@ test('a ready server enters and leaves traffic without a reload', async () => {
   await until(async () => (await get(port)).status === 200)
   balancer.setServers([a.server, b.server])
   await until(() => balancer.status().pools[0]?.servers.filter(s => s.state === 'ready').length === 2)
-  await balancer.whenIdle() // decided is not yet done
+  await balancer.whenIdle() // The status shows the decision, which may not have been applied yet.
   const bodies = new Set<string>()
   for (let i = 0; i < 8; i++) bodies.add((await get(port, i % 2 ? 'POST' : 'GET')).body)
   expect([...bodies].sort()).toEqual(['127.0.21.2', '127.0.21.3'])
@@ -79,7 +79,7 @@ test('a server that is announced as ready but does not answer gets no traffic, a
   expect(stateOf(balancer, a.server)).toBe('entering')
 })
 
-// With many slots, HAProxy is asked only about the server that leaves.
+// With many slots, the agent queries HAProxy only about the server that is leaving.
 test.each([20, 200])(
   'a member that left is drained: its running request ends normally, then its server is removed (%i slots)',
   async slots => {
@@ -528,10 +528,11 @@ test('a stopped HAProxy leaves no sockets behind', async () => {
   const { start, config } = await rig()
   const balancer = await start()
   const sockets = async () => {
-    const names = await readdir(config.runDir, { recursive: true }) // also follows the link into the chroot
+    // This also follows the symlink into the chroot.
+    const names = await readdir(config.runDir, { recursive: true })
     return [...new Set(names.map(name => basename(name)))].filter(name => name.endsWith('.sock'))
   }
-  expect(await sockets()).toHaveLength(4) // HAProxy's two, its tarpit, and the queue
+  expect(await sockets()).toHaveLength(4) // HAProxy's two control sockets, the tarpit and the queue.
   await balancer.stop({ keepHaproxy: false })
   expect(await sockets()).toEqual([])
 })
@@ -639,7 +640,8 @@ test('if a new port is in use, HAProxy listens on it soon after it is free', asy
   endings.push(() => second.stop({ keepHaproxy: true }))
   await until(() => second.status().problem?.message.includes('uses it') === true)
   const a = await web('127.0.21.2')
-  second.setServers([a.server]) // what runs goes on following the cluster
+  // In the meantime, the running configuration still follows changes to the servers.
+  second.setServers([a.server])
   await until(() => stateOf(second, a.server) === 'ready')
   taken.http.closeAllConnections()
   taken.http.close()

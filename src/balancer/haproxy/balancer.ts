@@ -43,20 +43,25 @@ import { ServerFilter } from './server-filter.ts'
 import { type BalancerStatus, hasMember, poolStatuses } from './status.ts'
 
 interface ServerListOptions {
-  /** The time at which this node first joined the cluster, in ms of the clock. */
+  /** When this node first joined the cluster, in milliseconds on the monotonic clock. */
   readonly joinedAtMs?: number | undefined
   /** All known members by name. If a server is no longer announced, its member's state explains why. */
   readonly members?: MemberStates
   /**
-   * Maps each pool that takes servers from lists, such as a file or a registry, to the state of its
-   * lists.
+   * The state of each pool's server lists, for the pools that get their servers from a list such as a
+   * file or a registry.
    */
   readonly lists?: ReadonlyMap<string, PoolLists>
-  /** Maps a pool to the number of requests that one replica of its service can work on at once. */
+  /**
+   * Maps each pool to the number of requests that one replica of its service can handle concurrently.
+   */
   readonly concurrencies?: ReadonlyMap<string, number>
-  /** The pools that may have servers of two releases. There, the requests of a page go to its server. */
+  /**
+   * The pools that are being deployed, and so may have servers from two releases. In these pools, the
+   * requests that a page makes go to the server that served the page.
+   */
   readonly deployingPools?: ReadonlySet<string>
-  /** The events that may have changed the list of servers. The next receipt names them. */
+  /** The events that may have changed the list of servers. They are listed in the next receipt. */
   readonly causes?: readonly PassCause[]
 }
 
@@ -64,9 +69,9 @@ export interface BalancerDeps {
   readonly clock: Clock
   readonly log: Log
   readonly haproxyProcess: HaproxyProcess
-  /** The pools that are in maintenance at the start. */
+  /** The pools that are in maintenance mode at startup. */
   readonly maintenance?: MaintenancePages
-  /** A test can replace the part that talks to HAProxy. */
+  /** Lets a test replace the component that talks to HAProxy. */
   readonly makeControl?: (...parts: ConstructorParameters<typeof HaproxyControl>) => HaproxyControl
 }
 
@@ -81,8 +86,8 @@ interface BalancerParts extends BalancerDeps {
 }
 
 /**
- * The interface of a running HAProxy for other modules. They set its servers and its configuration, and
- * read its status. `PassLoop` then brings HAProxy into that state.
+ * The interface through which other modules use a running HAProxy. They set the desired servers and
+ * configuration, and read the status. `PassLoop` then brings HAProxy into the desired state.
  */
 export class Balancer implements AsyncDisposable {
   readonly #parts: BalancerParts
@@ -102,7 +107,7 @@ export class Balancer implements AsyncDisposable {
     this.#logUnusedSettings()
   }
 
-  /** Sets the wanted servers for the next pass. Invalid ones are refused. */
+  /** Sets the servers that HAProxy should have, and requests a pass. Invalid servers are rejected. */
   setServers(servers: readonly WantedServer[], options: ServerListOptions = {}): void {
     const { reconciler } = this.#parts
     if (options.joinedAtMs !== undefined) reconciler.decisions.joinedAtMs ??= options.joinedAtMs
@@ -115,7 +120,10 @@ export class Balancer implements AsyncDisposable {
     this.wake()
   }
 
-  /** Judges the servers by their traffic, and adapts their connection limits. Call it with each sample. */
+  /**
+   * Feeds a traffic sample to outlier detection, and adjusts the servers' connection limits. Call this
+   * with every sample.
+   */
   addSample(sample: ConnectionSample): void {
     if (this.#parts.reconciler.sample(sample)) this.wake()
   }
@@ -125,8 +133,8 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Returns outlier detection's verdict about a server, and whether the server has answered well
-   * recently.
+   * Returns outlier detection's verdict on a server, and whether the server recently responded
+   * successfully.
    * @param endpoint `ip:port`
    */
   outlierStatus(
@@ -143,14 +151,14 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Reports each change that Muster makes to HAProxy.
-   * @returns a function that stops the reports
+   * Calls the listener for each change that Muster makes to HAProxy.
+   * @returns a function that removes the listener
    */
   onReceipt(listener: (receipt: Receipt) => void): () => void {
     return this.#parts.reconciler.receiptListeners.add(listener)
   }
 
-  /** Reports when checks begin to fail or to pass. */
+  /** Calls the listener whenever a server's health checks start to fail or to pass. */
   onCheck(listener: (change: CheckChange) => void): () => void {
     return this.#parts.reconciler.decisions.checkListeners.add(listener)
   }
@@ -163,22 +171,25 @@ export class Balancer implements AsyncDisposable {
     return this.#parts.requestQueue.waitListeners.add(listener)
   }
 
-  /** Lets requests wait longer than `hold.time`, because a server of these pools is starting. Call it each second. */
+  /**
+   * Marks the pools in which a server is starting, so that their requests may wait longer than
+   * `hold.time`. Call this once a second.
+   */
   setStartingPools(pools: readonly string[]): void {
     const { requestQueue, control } = this.#parts
     requestQueue.setStartingPools(new Set(pools))
     control.markPools('starting', pools).catch(() => undefined) // the next call tries again
   }
 
-  /** Reports when outlier detection finds a fault, and when the fault is over. */
+  /** Calls the listener when outlier detection finds a fault, and again when the fault is resolved. */
   onDetection(listener: (change: DetectionChange) => void): () => void {
     return this.#parts.reconciler.decisions.detectionListeners.add(listener)
   }
 
   /**
-   * Shows what this configuration would change, how, and whether HAProxy would refuse it. Reads
-   * the template again, and the files that it names. Changes nothing.
-   * @param config default: the active one
+   * Reports what a configuration would change, how the change would be applied, and whether HAProxy
+   * would reject it. Rereads the template and the files that it refers to, but changes nothing.
+   * @param config defaults to the active configuration
    * @throws BalancerConfigError, TemplateError, RuntimeSocketError
    */
   async plan(config?: BalancerConfig): Promise<Preview> {
@@ -191,18 +202,19 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Activates a configuration. Reads the template again, and the files that it names.
-   * If the configuration is refused, nothing changes.
-   * @param config default: the active one. `haproxy`, `configPath` and `runDir` change only
-   * when the agent restarts
+   * Activates a configuration, after rereading the template and the files that it refers to. If the
+   * configuration is rejected, nothing changes.
+   * @param config defaults to the active configuration. Changes to `haproxy`, `configPath` and `runDir`
+   *   only take effect when the agent restarts.
    * @returns undefined if there was nothing to change
-   * @throws BalancerConfigError, TemplateError, ConfigRefusedError, BindError,
-   * ReloadFailedError, PlanStaleError, RuntimeSocketError
+   * @throws BalancerConfigError, TemplateError, ConfigRefusedError, BindError, ReloadFailedError,
+   *   PlanStaleError, RuntimeSocketError
    */
   async apply(config: BalancerConfig | undefined, order: Order): Promise<Receipt | undefined> {
     const compiled = await this.#compile(config)
     const { clock, reconciler } = this.#parts
-    // Wait before this job begins, because it blocks all other updates of HAProxy.
+    // Wait for the reload interval here rather than inside `betweenPasses`, which blocks all other
+    // updates to HAProxy.
     await sleep(clock, reconciler.reloadWaitMs(), this.#passes.signal)
     const receipt = await this.#passes.betweenPasses(() => this.#changeConfig(compiled, order))
     this.#startProblem = undefined
@@ -212,7 +224,7 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Reloads HAProxy with the active configuration. Does not read the template again.
+   * Reloads HAProxy with the active configuration, without rereading the template.
    * @throws ConfigRefusedError, BindError, ReloadFailedError, RuntimeSocketError
    */
   async reload(author: Author): Promise<void> {
@@ -225,7 +237,8 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Changes the configuration. Meanwhile, requests for old and new pools can wait in the request queue.
+   * Changes the configuration. During the change, the request queue accepts requests for both the old
+   * and the new pools.
    */
   async #changeConfig(compiled: CompiledConfig, order: Order): Promise<Receipt | undefined> {
     const { requestQueue, reconciler } = this.#parts
@@ -242,7 +255,10 @@ export class Balancer implements AsyncDisposable {
     }
   }
 
-  /** Logs the warning only if it has changed, because every change of container labels applies the configuration again. */
+  /**
+   * Logs a warning about unused settings. The same warning isn't repeated, because the configuration is
+   * applied again whenever container labels change.
+   */
   #logUnusedSettings(): void {
     const warning = unusedWarningOf(this.#parts.reconciler.layout)
     if (warning !== undefined && warning !== this.#unusedWarning) this.#parts.log.warn({}, warning)
@@ -259,9 +275,10 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Gives HAProxy new content for certificates or maps, by their paths. Works even if the disk is full, or
-   * if HAProxy would refuse a reload because of another file.
-   * @returns false if the change needs a reload. Then nothing has changed
+   * Updates certificates or maps in the running HAProxy. This works even if the disk is full, or if a
+   * problem with another file would make a reload fail.
+   * @param texts the new content of each file, by path
+   * @returns false if the change needs a reload, in which case nothing was changed
    * @throws RuntimeSocketError, UnknownReplyError
    */
   setFiles(texts: ReadonlyMap<string, string>, author: Author): Promise<boolean> {
@@ -269,8 +286,9 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Gives HAProxy exactly these ordered certificates. Works even if the disk is full, or if HAProxy would
-   * refuse a reload because of another file. Passes run between the steps.
+   * Replaces the ACME certificates in the running HAProxy with exactly this set. This works even if the
+   * disk is full, or if a problem with another file would make a reload fail. The certificates are sent
+   * in batches, so that passes can run in between.
    * @returns false if the change needs a reload
    * @throws RuntimeSocketError, UnknownReplyError
    */
@@ -283,8 +301,9 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Answers the visitors of these pools, and of no other, with a page. Needs no reload.
-   * @throws RuntimeSocketError, UnknownReplyError, the system's error
+   * Serves a maintenance page to the clients of the given pools, and takes all other pools out of
+   * maintenance mode. HAProxy is only reloaded if the change can't be made at runtime.
+   * @throws RuntimeSocketError, UnknownReplyError, or a system error
    */
   async setMaintenance(pages: MaintenancePages, author: Author): Promise<void> {
     const { config } = this.#parts.reconciler.layout
@@ -293,18 +312,24 @@ export class Balancer implements AsyncDisposable {
     if (!(await this.setFiles(new Map([[path, text]]), author))) await this.reload(author)
   }
 
-  /** Returns the pools that can be put into maintenance. */
+  /** Returns the names of the HTTP pools, which are the pools that can be put into maintenance mode. */
   httpPools(): string[] {
     const pools = Object.entries(this.#parts.reconciler.layout.config.pools)
     return pools.flatMap(([name, { mode }]) => (mode === 'http' && name !== NO_SITE_POOL ? name : []))
   }
 
-  /** False if the pool is unknown, or a user's template lacks its lines for maintenance. */
+  /**
+   * Returns false if the pool is unknown, or if a custom template lacks the configuration lines that
+   * the pool needs for maintenance mode.
+   */
   hasProtectionLines(pool: string): boolean {
     return hasProtectionLines(this.#parts.control.loaded, pool)
   }
 
-  /** Lets a server that failed too often take traffic again. @param endpoint `ip:port` */
+  /**
+   * Ends the ejection of a server that failed too often, so that it can receive traffic again.
+   * @param endpoint `ip:port`
+   */
   endEjection(pool: string, endpoint: string): void {
     const { clock, reconciler } = this.#parts
     const { table } = reconciler.decisions
@@ -315,17 +340,21 @@ export class Balancer implements AsyncDisposable {
     this.wake()
   }
 
-  /** Lets a failed member's server return if it passes a probe, after the next `setServers`. @param endpoint `ip:port` */
+  /**
+   * Lets a failed member's server return to rotation if it passes a probe. This takes effect after the
+   * next call to `setServers`.
+   * @param endpoint `ip:port`
+   */
   readmit(pool: string, endpoint: string): void {
     this.#parts.reconciler.decisions.table.readmit(pool, endpoint)
   }
 
-  /** Asks for a pass. */
+  /** Requests a pass. */
   wake(): void {
     this.#passes.wake()
   }
 
-  /** Resolves when no pass is running or requested, even if the last one has failed. */
+  /** Resolves when no pass is running or requested, even if the last pass failed. */
   whenIdle(): Promise<void> {
     return this.#passes.whenIdle()
   }
@@ -338,7 +367,7 @@ export class Balancer implements AsyncDisposable {
     })
   }
 
-  /** Tells whether HAProxy writes an access log that `readAccessLine` can read. */
+  /** Returns true if HAProxy writes an access log that `readAccessLine` can parse. */
   writesAccessLog(): boolean {
     const { loaded } = this.#parts.control
     const hasFormat = loaded.some(({ lines }) => lines.some(line => line.includes(BASIC_LOG_FORMAT)))
@@ -346,9 +375,9 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Sends a GET through HAProxy to one server.
-   * @returns undefined if HAProxy's file has no way for such requests to that pool
-   * @throws the system's error if HAProxy does not answer
+   * Sends a GET request through HAProxy to a specific server.
+   * @returns undefined if HAProxy's configuration has no route for Muster's own requests to that pool
+   * @throws a system error if HAProxy doesn't respond
    */
   async sendOwnRequest(request: OwnRequest): Promise<OwnResponse | undefined> {
     const { control, reconciler } = this.#parts
@@ -356,23 +385,26 @@ export class Balancer implements AsyncDisposable {
     return await sendOwnRequest(socketPaths(reconciler.layout.config).ownRequests, request)
   }
 
-  /** Tells whether HAProxy has stick tables that `linkTables` can share with other balancers. */
+  /** Returns true if HAProxy has stick tables that `linkTables` can share with other load balancers. */
   hasSharedTables(): boolean {
     return hasSharedTables(this.#parts.control.loaded)
   }
 
-  /** Reads a line of the access log. @returns undefined for other lines */
+  /**
+   * Parses a line of HAProxy's output as an access log entry. Returns undefined if the line is
+   * something else.
+   */
   readAccessLine(line: string): AccessRecord | undefined {
     return accessRecordOf(line, this.#parts.reconciler)
   }
 
-  /** Returns the certificates that HAProxy has loaded. Undefined just after the start. */
+  /** Returns the certificates that HAProxy has loaded, or undefined right after startup. */
   certificates(): AttachedFiles['certificates'] {
     return this.#parts.reconciler.files.certificates
   }
 
   /**
-   * Returns the name under which a backend's requests are counted. Undefined if they are not counted.
+   * Returns the name under which a backend's requests are counted, or undefined if they aren't counted.
    */
   poolOfBackend(backend: string): string | undefined {
     const { control, reconciler } = this.#parts
@@ -380,49 +412,65 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Returns the `ip:port`s that members announce for this `backend/server`. They differ from HAProxy's
-   * address if the template has changed or omitted the port. Otherwise returns undefined.
+   * Returns the `ip:port` endpoints that members announce for a `backend/server`, in case the template
+   * changed or omitted the port so that HAProxy's address for the server is different. Otherwise,
+   * returns undefined.
    */
   endpointsOf(server: string): readonly string[] | undefined {
     return this.#parts.reconciler.decisions.endpointsOf(server)
   }
 
-  /** @param server such as `web/slot1` */
+  /**
+   * Returns true if the server is a slot that isn't assigned to anything.
+   * @param server the backend and server name, such as `web/slot1`
+   */
   isFreeSlot(server: string): boolean {
     return this.#parts.reconciler.layout.isFreeSlot(server)
   }
 
-  /** Returns a function that tells whether HAProxy itself listens at an address. */
+  /** Returns a function that tests whether HAProxy itself listens on an address. */
   frontendTest(): (address: Address) => boolean {
     const { control, reconciler } = this.#parts
     return frontendTest(control.loaded, reconciler.layout.config.node.ip)
   }
 
-  /** Reads the counters of all backends. A reload does not reset them. @throws RuntimeSocketError */
+  /**
+   * Reads the counters of all backends. The counters keep their values across reloads.
+   * @throws RuntimeSocketError
+   */
   counters(): Promise<BackendTotals[]> {
     const { totals, oldWorkers } = this.#parts.control
     return totals.read(oldWorkers.map(({ pid }) => pid))
   }
 
-  /** Counts the connections that were refused because HAProxy was nearly full, up to the last call of `counters`. */
+  /**
+   * Returns how many connections were refused because HAProxy was nearly full, as of the last call to
+   * `counters`.
+   */
   countRefused(): number {
     return this.#parts.control.totals.refused
   }
 
-  /** Returns HAProxy's limit of open files, if that allows fewer connections than `max_connections`. */
+  /**
+   * Returns HAProxy's limit on open files if it is too low for `max_connections`, or undefined
+   * otherwise.
+   */
   fileLimit(): FileLimit | undefined {
     return this.#parts.reconciler.layout.fileLimit()
   }
 
   /**
-   * Counts for each pool the requests that wait for a server `now`, and the requests that have `ever`
-   * waited. A pool without any is left out.
+   * Counts each pool's requests that are waiting for a server (`now`), and the total that have had to
+   * wait (`ever`). Pools with no such requests are omitted.
    */
   countWaiting(): Map<string, { readonly now: number; readonly ever: number }> {
     return this.#parts.requestQueue.countsByPool()
   }
 
-  /** @param onlyPool leaves out the other pools */
+  /**
+   * Returns the status of HAProxy and its pools.
+   * @param onlyPool if set, the other pools are omitted
+   */
   status(onlyPool?: string): BalancerStatus {
     const { control, reconciler, haproxyProcess } = this.#parts
     const { lastFailure } = this.#passes
@@ -442,7 +490,8 @@ export class Balancer implements AsyncDisposable {
       runtimeCommands: reconciler.commandCount,
       refused: this.#filter.refusedCount,
       problem: reconciler.problem ?? this.#startProblem ?? passProblem,
-      // The search reads the whole file, and few callers need it.
+      // This is a getter because it scans HAProxy's whole configuration, and few callers need the
+      // result.
       get missingSettings() {
         const { config, render } = reconciler.layout
         const missing = missingSettings(control.loaded, config, server => hasMember(server, parts))
@@ -477,7 +526,7 @@ function unusedWarningOf({ render: { unusedSettings = [] } }: CompiledConfig): s
   return unusedSettings.length === 0 ? undefined : unusedSettingsText(unusedSettings)
 }
 
-/** Finds the pools in which an operator has drained all servers. */
+/** Finds the pools in which an operator has drained every server. */
 function stoppedPoolsOf(servers: readonly WantedServer[]): Set<string> {
   const pools = new Set(servers.map(({ pool }) => pool))
   for (const { pool, drain } of servers)
@@ -485,7 +534,7 @@ function stoppedPoolsOf(servers: readonly WantedServer[]): Set<string> {
   return pools
 }
 
-/** Throws the error again, with a clearer message if HAProxy does not run. */
+/** Rethrows the error, with a clearer message if HAProxy isn't running. */
 function throwClearly(failure: unknown): never {
   if (!isNotRunning(failure)) throw failure
   throw new RuntimeSocketError('HAProxy is still starting; try again in a moment', {

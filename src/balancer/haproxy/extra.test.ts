@@ -1,4 +1,4 @@
-/** The user's own lines for HAProxy, `balancer.extra`. */
+/** Tests `balancer.extra`, with which users add their own lines to HAProxy's configuration. */
 // @module-tag system
 import { readFile } from 'node:fs/promises'
 import { afterEach, expect, test } from 'vitest'

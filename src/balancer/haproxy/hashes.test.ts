@@ -1,4 +1,7 @@
-/** Two real HAProxys whose slots were filled in different orders choose the same servers. */
+/**
+ * Checks that two real HAProxy instances choose the same servers, even if their slots were filled in
+ * different orders.
+ */
 // @module-tag system
 import { afterEach, expect, test } from 'vitest'
 import { until } from '../../../test/harness/wait.ts'
@@ -24,7 +27,8 @@ test('balancers that share an address hash alike, and a leave moves only the cli
   await second.setServers(servers)
   const choices = await choicesOf(first)
   expect(new Set(choices).size).toBeGreaterThan(1)
-  await until(async () => (await choicesOf(second)).join() === choices.join()) // after its next reload
+  // The choices only match after the second load balancer's next reload.
+  await until(async () => (await choicesOf(second)).join() === choices.join())
   await second.balancer.whenIdle()
 
   const { reloads } = second.balancer.status()

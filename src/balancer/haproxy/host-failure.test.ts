@@ -1,4 +1,7 @@
-/** A GET whose server dies is retried on another host, because the rest of that host may be dying too (docs/decisions/0022). */
+/**
+ * If a server dies during a GET, the request is retried on another host, because the other replicas on
+ * the same host may be dying too (docs/decisions/0022).
+ */
 // @module-tag system
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -13,7 +16,10 @@ import { SHOW_AVOIDED } from './file/avoid-host.ts'
 
 afterEach(endAll)
 
-/** Prints a dot for each GET of `/`, and answers it when a line arrives on stdin. Other paths fail in various ways. */
+/**
+ * An application that prints a dot for each GET of `/`, and holds the request until a line arrives on
+ * stdin. `/ping` responds immediately, and other paths fail in various ways.
+ */
 const APPLICATION = `
   const held = []
   require('http').createServer(({ url, socket }, response) => {
@@ -36,7 +42,8 @@ test.each([
     const { site, hosts, all } = await siteOn(replicas, { balance })
     const responses = sendGets(site.port, 60)
     for (const replica of hosts[0] ?? []) {
-      // Each kill waits until the retries have arrived, so a retry on the same host is always hit.
+      // Wait for the retries to arrive before each kill, so that a retry on the same host would always
+      // be hit by a later kill.
       await until(() => responses.settled + sum(all.map(({ open }) => open)) === 60)
       await replica.kill()
     }
@@ -102,7 +109,8 @@ test('a weight of 0 that the agent sets while a host is avoided stays', async ()
 
 test('a request whose body is too large to retry takes no host out of rotation', async () => {
   const { site, stat } = await siteOn([2, 1], { balance: 'first' }, frozenClock())
-  // On a kept connection, HAProxy ends such a request without a response, and so without running any further rule.
+  // On a keep-alive connection, HAProxy aborts such a request without a response, and therefore without
+  // running any further rules.
   const large = ['--request', 'GET', '--data', 'x'.repeat(40_000)]
   await curl(`${site.http}/ping`, '--next', ...large, `${site.http}/close`)
   expect(stat('weight').slice(0, 3)).toEqual(['1', '1', '1'])
@@ -110,11 +118,13 @@ test('a request whose body is too large to retry takes no host out of rotation',
 
 test('a host that was avoided for too long is not avoided again at once', async () => {
   const { site, all, stat, send } = await siteOn([2, 1], { max_connections: 1 }, frozenClock())
-  // One request has to wait, because HAProxy 3.2 hands the first waiting request to an idle server whatever its weight.
+  // Keep one request waiting, because HAProxy 3.2 gives the first waiting request to an idle server
+  // regardless of its weight.
   const responses = sendGets(site.port, 4)
   await until(() => all.every(({ open }) => open === 1) && stat('qcur', 'BACKEND').join() === '1')
   await until(() => {
-    for (const replica of all.slice(0, 2)) replica.answer() // the other host stays full
+    // Only the first host responds, so the other host stays full.
+    for (const replica of all.slice(0, 2)) replica.answer()
     return responses.settled === 3
   })
 
@@ -122,7 +132,7 @@ test('a host that was avoided for too long is not avoided again at once', async 
   await until(() => stat('weight').slice(0, 3).join() === '0,0,1')
   send('advance-clock')
   expect(await first).toBe('502 ')
-  // The clock stands still again, so this request would wait forever if its retry avoided the host.
+  // The clock is frozen again, so this request would wait forever if its retry avoided the host.
   expect(await curl(...STATUS, `${site.http}/close?2`)).toBe('502 ')
   expect(await statusesAfterAnswering(all, responses)).toEqual(new Set([200]))
 })
@@ -214,7 +224,7 @@ async function startReplica(host: number, index: number) {
   const server = { pool: 'web', name, host: `web-${host}`, ip, port, weight: 1 }
   const replica = {
     server: { ...server, state: 'ready', liveness: 'alive' } as const,
-    /** The number of GETs that the replica holds. */
+    /** The number of GETs that the replica is holding without a response. */
     open: 0,
     answer() {
       if (replica.open > 0) child.stdin.write('\n')
@@ -237,7 +247,7 @@ async function countDead(all: readonly Replica[]): Promise<number> {
   return answers.filter(answer => answer !== 'pong').length
 }
 
-/** Sends each GET from its own address, so that no limit for a single client applies. */
+/** Sends each GET from a different address, so that the per-client limits don't apply. */
 function sendGets(port: number, count: number) {
   const responses = {
     settled: 0,
@@ -258,7 +268,10 @@ async function statusesAfterAnswering(all: readonly Replica[], responses: Return
   return new Set(await Promise.all(responses.statuses))
 }
 
-/** Stops Lua's clock, so that the time limit for avoiding a host can't expire on a busy machine. `advance-clock` adds 5 s. */
+/**
+ * Stops Lua's clock, so that the time limit for avoiding a host can't expire on a busy machine.
+ * `advance-clock` adds 5 s.
+ */
 function frozenClock(): string[] {
   const script = join(temporaryDirectory(), 'frozen.lua')
   writeFileSync(

@@ -1,7 +1,7 @@
 /**
- * haproxy: makes HAProxy do what the module `pool` decides. HAProxy's file comes from a template,
- * which can be the user's own. The balancer works in passes: it observes HAProxy, lets `pool`
- * decide, plans the changes and applies them. This module does not know Serf.
+ * Makes HAProxy carry out the decisions of the `pool` module. HAProxy's configuration file is generated
+ * from a template, which the user can replace. The load balancer works in passes: it observes HAProxy,
+ * lets `pool` decide, plans the changes and applies them. This module doesn't depend on Serf.
  */
 export type { AccessRecord } from './access-record.ts'
 export { Balancer, type BalancerDeps } from './balancer.ts'

@@ -10,7 +10,10 @@ import { withMapEntries } from './file/name-maps.ts'
 import { compileTemplate, exampleData, type Render, requireBindLine } from './file/template.ts'
 import { findUnusedSettings } from './unused-settings.ts'
 
-/** Compiles the built-in template, or the user's. @throws TemplateError */
+/**
+ * Compiles the configured HAProxy template, which is either built in or provided by the user.
+ * @throws TemplateError
+ */
 export async function loadTemplate(config: BalancerConfig): Promise<Render> {
   const render = await compile(config)
   return Object.assign((data: TemplateData) => withMapEntries(render(data), config), render)
@@ -27,7 +30,10 @@ async function compile(config: BalancerConfig): Promise<Render> {
   return Object.assign(requireBindLine(render, template.path), { unusedSettings })
 }
 
-/** The last search. `muster why`, `doctor` and `plan` load the template again, usually without any change. */
+/**
+ * Caches the last result of `findUnusedSettings`, because `muster why`, `doctor` and `plan` load the
+ * template again, and it has usually not changed.
+ */
 let lastSearch: { readonly key: string; readonly unused: readonly string[] } | undefined
 
 async function unusedSettingsOf(source: string, config: BalancerConfig, render: Render) {
@@ -36,7 +42,11 @@ async function unusedSettingsOf(source: string, config: BalancerConfig, render: 
   return lastSearch.unused
 }
 
-/** A warning would not be enough, because the pool would be open to all. @throws TemplateError */
+/**
+ * Rejects a template that omits the protection lines of a protected pool. A warning wouldn't be enough,
+ * because the pool would be open to everyone.
+ * @throws TemplateError
+ */
 function assertProtections(render: Render, config: BalancerConfig, path: string): void {
   const pools = Object.entries(config.pools).filter(([, pool]) => protectionsOf(pool).length > 0)
   const structure = pools.length === 0 ? [] : parseStructure(render(exampleData(config)))

@@ -1,4 +1,6 @@
-/** Many pools and names in a real HAProxy, and the workers that reloads leave behind. */
+/**
+ * Uses a real HAProxy to test many pools and domains, and the old workers that reloads leave behind.
+ */
 // @module-tag system
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
@@ -16,7 +18,10 @@ afterEach(endAll)
 
 const ORDER = { actor: 'operator', causes: [] }
 
-/** Starts a balancer with the pools `shop` and `blog`. Each server answers with the name of its pool. */
+/**
+ * Starts a load balancer with the pools `shop` and `blog`. Each server responds with the name of its
+ * pool.
+ */
 async function startWith(shopDomains: string[], more: object = {}) {
   const port = freshPort()
   const settingsWith = (domains: string[], timeout = '30s') =>

@@ -1,4 +1,4 @@
-/** The protections of a pool and its maintenance page, on a real HAProxy. */
+/** Uses a real HAProxy to test a pool's protections and its maintenance page. */
 // @module-tag system
 import { readFileSync, writeFileSync } from 'node:fs'
 import type { RequestListener } from 'node:http'
@@ -41,7 +41,10 @@ const echo: RequestListener = (request, response) => {
   request.resume().on('end', () => response.end(`${authorization} at ${String(visitor)}`))
 }
 
-/** Starts a balancer whose pool `web` has these settings. The name `other.test` leads to a pool without any. */
+/**
+ * Starts a load balancer whose pool `web` has these settings. The domain `other.test` is routed to a
+ * second pool without any protections.
+ */
 async function protectedSite(web: Pool, more: Given = {}, onRequest = echo) {
   const servers = await serversWith(1, onRequest)
   const both = servers.flatMap(server => [server, { ...server, pool: 'other' }])
@@ -108,7 +111,8 @@ test.each(['--http1.1', '--http2'])(
       request.on('end', () => response.end())
     })
     const path = join(temporaryDirectory(), 'body')
-    // A client that still sends may see only a reset, so the status comes from the log.
+    // A client that is still sending may only see a connection reset, so read the status from the
+    // access log.
     const send = async (bytes: number, ...args: string[]) => {
       const index = site.requests().length
       writeFileSync(path, Buffer.alloc(bytes))

@@ -1,4 +1,7 @@
-/** The recipes of docs/guides/load-balancing.md do what their titles say, on a real HAProxy. */
+/**
+ * Uses a real HAProxy to check that the recipes in docs/guides/load-balancing.md do what their titles
+ * say.
+ */
 // @module-tag system
 import { readFileSync } from 'node:fs'
 import { afterEach, expect, test } from 'vitest'

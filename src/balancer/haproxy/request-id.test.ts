@@ -9,7 +9,10 @@ afterEach(endAll)
 const UUID = expect.stringMatching(/^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/) as unknown
 const [VISITOR, PROXY] = ['127.0.8.1', '127.0.9.1']
 
-/** Starts a site whose servers note each id, in any spelling. The first attempt of `/again` gets no response. */
+/**
+ * Starts a site whose servers record every request ID header, however it is spelled. The first attempt
+ * at `/again` gets no response.
+ */
 async function siteWithIds(trusted_proxies: readonly string[]) {
   const seen: string[] = []
   const servers = await serversWith(2, ({ url, rawHeaders, socket }, response) => {
@@ -18,7 +21,10 @@ async function siteWithIds(trusted_proxies: readonly string[]) {
     else response.setHeader('x-request-id', 'of-the-application').end()
   })
   const site = await siteWith(servers, { trusted_proxies: [...trusted_proxies] })
-  /** Checks that the response and the access log have the same id. @returns it, and those that servers got */
+  /**
+   * Sends a request, and checks that the response and the access log have the same ID.
+   * @returns the logged ID and host, and the IDs that the servers received
+   */
   const ask = async (url: string, from: string, ...headers: string[]) => {
     const count = site.requests().length
     const options = headers.flatMap(header => ['-H', header])

@@ -1,4 +1,4 @@
-/** A request is retried only because its server has died, and then once (docs/decisions/0022). */
+/** A request is retried only if its server died, and then only once (docs/decisions/0022). */
 // @module-tag system
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -22,10 +22,16 @@ import { until } from '../../../test/harness/wait.ts'
 
 afterEach(endAll)
 
-/** HAProxy 2.8 cannot tell a reset from a close. It excuses one attempt at a pool's only server instead. */
+/**
+ * HAProxy 2.8 can't distinguish a connection reset from a normal close. With that version, a request
+ * gets one extra attempt instead if the pool has only one server.
+ */
 const seesResets = () => !execFileSync('haproxy', ['-v']).includes('version 2.8.')
 
-/** An application with one path for each way to fail. Each fails after it has read the whole request. */
+/**
+ * Starts an application that has one path for each kind of failure. Each path fails only after the
+ * whole request has been read.
+ */
 async function application(serverCount: number) {
   const runs: string[] = []
   const failures: Record<string, (request: IncomingMessage, response: ServerResponse) => void> = {
@@ -49,7 +55,10 @@ async function application(serverCount: number) {
   return { servers, failures, runsOf: (path: string) => runs.filter(run => run === path).length }
 }
 
-/** Sends a second request over the connection of a first one, as browsers do. curl retries it as they do. */
+/**
+ * Sends a request over a connection that an earlier request has used, as browsers do, and returns its
+ * status. Like a browser, curl retries the request if the reused connection is closed.
+ */
 async function secondRequest(site: string, path: string, ...options: string[]): Promise<string> {
   const statuses = await curl(...STATUS, `${site}/`, '--next', ...STATUS, ...options, `${site}${path}`)
   return statuses.trim().replace(/^200 /, '')
@@ -99,7 +108,7 @@ test('a POST runs once, also if its server resets the connection before HAProxy 
   const { servers, runsOf } = await application(2)
   const site = await siteWith(servers)
   const post = () => secondRequest(site.http, '/reset', '--data', 'x')
-  // It is a race, which about one request in ten loses.
+  // Repeat the test, because only about one request in ten hits this race.
   for (let round = 0; round < 50; round++)
     expect(await Promise.all([post(), post()])).toEqual(['502', '502'])
   expect(runsOf('/reset')).toBe(100)
@@ -110,7 +119,7 @@ test.for([
   ["after a step of the system's clock", 7_200_000],
 ] as const)('a POST runs once if its server dies %s', async ([, ageMs]) => {
   const { servers, runsOf } = await application(2)
-  // The request seems to have begun this long ago.
+  // Make the request appear to have started `ageMs` ago.
   const line = `http-request set-var(txn.muster_since) date(-${ageMs},ms)`
   const site = await siteWith(servers, { extra: { pools: { web: line } } })
   for (const path of ['/close', '/reset'])
@@ -140,13 +149,15 @@ test('an upload runs once if its server dies while all buffers are full', async 
   const file = join(temporaryDirectory(), 'upload')
   writeFileSync(file, Buffer.alloc(40_000_000))
   const answered = await secondRequest(site.http, '/', '--data-binary', `@${file}`, '-H', 'Expect:')
-  expect(['502', '000']).toContain(answered) // a client that still sends can get the reset first
+  // A client that is still sending may get the connection reset before the 502.
+  expect(['502', '000']).toContain(answered)
   expect(uploads).toBe(1)
 })
 
 test('a POST whose server dies runs once, also after the clock was set back', async () => {
   const { servers, runsOf } = await application(2)
-  // Lua's clock does not follow such a step, so it is ahead. The soak makes a real step with libfaketime.
+  // Lua's clock doesn't follow when the system clock is set back, so it ends up ahead. The soak test
+  // really sets the clock back, with libfaketime.
   const script = join(temporaryDirectory(), 'ahead.lua')
   writeFileSync(script, 'core.now = function() return { sec = os.time() + 7200, usec = 0 } end')
   const site = await siteWith(servers, { extra: { global: [`lua-load ${script}`] } })
@@ -161,7 +172,7 @@ test.each([false, true])(
   async reuse_unsafe => {
     const used = new WeakSet<object>()
     let runs = 0
-    // The server dies under each POST that comes on a used connection.
+    // The server drops the connection whenever a POST arrives on a reused connection.
     const servers = await serversWith(1, ({ method, socket }, response) => {
       if (method === 'POST') runs++
       if (used.has(socket)) socket.destroy()
@@ -177,7 +188,8 @@ test.each([false, true])(
 
 test('a POST to a hung server ends with an error, also if its client stalls in the body', async () => {
   const server = await web('127.0.21.2', freshPort(), () => undefined)
-  server.http.on('connection', socket => socket.removeAllListeners('end')) // it does not even close
+  // The server doesn't even close its side of the connection.
+  server.http.on('connection', socket => socket.removeAllListeners('end'))
   const site = await siteWith([server.server], {
     pools: { web: { outliers: false } },
     extra: { defaults: ['timeout client 1s'], pools: { web: ['http-request set-timeout server 3s'] } },
@@ -230,7 +242,7 @@ test('early hints give a request at most one more attempt', async () => {
   }
   expect(await secondRequest(site.http, '/hint/500', '--data', 'x')).toBe('500')
   expect(await runsAfter('/hint/close?post', '--data', 'x')).toBe(1)
-  // HAProxy 2 retries nothing after a hint.
+  // HAProxy 2.x doesn't retry at all after an early hint.
   expect(await runsAfter('/hint/425', '--data', 'x')).toBeLessThanOrEqual(2)
   expect(await runsAfter('/hint/close')).toBeLessThanOrEqual(3)
   expect(await runsAfter('/hint/close')).toBeLessThanOrEqual(5)
@@ -283,7 +295,7 @@ test('open GETs are answered after their only server is killed and started again
   const server = { pool: 'web', name: 'web-1', host: 'web-1', ip, port, weight: 1 }
   const pools = { web: { hold: { time: '100s' }, timeouts: { server: '2m' } } }
   const site = await siteWith([{ ...server, state: 'ready', liveness: 'alive' }], { pools })
-  // A dying process closes its listening socket last. So HAProxy can connect to it once more.
+  // A dying process closes its listening socket last, so HAProxy may connect to it one more time.
   const responses = Array.from({ length: 300 }, (_, index) =>
     get(site.port, 'GET', `127.0.8.${1 + (index % 30)}`),
   )
@@ -317,7 +329,7 @@ test.each([
     const site = await siteWith([busy.server], {
       pools: { web: scheme === 'http' ? {} : { server_tls: { verify: 'none' } } },
     })
-    // With an open request, `leastconn` prefers each dead server.
+    // While the live server has an open request, `leastconn` prefers all of the dead servers.
     const slow = curl(...STATUS, '--request', method, `${site.http}/slow`)
     await until(() => open.length === 1)
     const idle = await Promise.all([3, 4, 5, 6, 7].map(start))

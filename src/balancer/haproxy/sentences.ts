@@ -1,4 +1,7 @@
-/** The alerts of a balancer, and the sentences about its template and about changes by hand. */
+/**
+ * A load balancer's alerts, and its messages about the HAProxy template and about manual changes to
+ * HAProxy.
+ */
 import {
   type AlertTypes,
   say,
@@ -12,32 +15,35 @@ import type { DriftReport } from './apply/drift.ts'
 import type { HaproxyProblem } from './config/errors.ts'
 import type { MissingSetting } from './file/retries.ts'
 
-/** Why HAProxy does not have the newest pools or configuration. */
+/** The reason why the latest pools or configuration couldn't be applied to HAProxy. */
 export interface BalancerProblem {
   readonly code: 'template' | 'config-refused' | 'config-invalid' | 'disk' | 'balancer-problem'
   readonly message: string
 }
 
-/** A fault of this balancer. */
+/** A problem on this load balancer that is reported as an alert. */
 export type BalancerAlert =
   | BalancerProblem
-  /** A static server of the user's template, which belongs to no member, fails HAProxy's checks. */
+  /**
+   * A static server in the user's template, which doesn't belong to any member, is failing HAProxy's
+   * health checks.
+   */
   | {
       readonly code: 'template-server-down'
       readonly pool: string
       readonly server: string
       readonly address: string
     }
-  /** The limit of open files allows fewer connections than the operator's `max_connections`. */
+  /** The open file limit allows fewer connections than the operator set in `max_connections`. */
   | {
       readonly code: 'open-files'
       readonly filesMax: number
       readonly allowed: number
       readonly wanted: number
     }
-  /** The operator `by` has put a pool into maintenance. */
+  /** A pool is in maintenance mode. `by` is the operator who turned it on. */
   | { readonly code: 'maintenance'; readonly pool: string; readonly by: string }
-  /** This balancer does not share its stick tables with the balancers in `silent`. */
+  /** This load balancer isn't sharing its stick tables with the load balancers listed in `silent`. */
   | { readonly code: 'stick-tables-unshared'; readonly silent: readonly string[] }
 
 const INVALID_CONFIGURATION = {
@@ -110,7 +116,7 @@ export const BALANCER_ALERTS: AlertTypes<BalancerAlert> = {
   },
 }
 
-/** Explains what happens if the template lacks a setting. */
+/** The messages that explain the consequences of each setting that a template can be missing. */
 export const SETTINGS: Sentences<MissingSetting, 'setting'> = {
   'option redispatch 1': ({ setting }) =>
     say`${setting} is missing: requests to a dead server are retried on the same server, so about a third of them fail or are delayed by several seconds until the health checks detect the failure`,
@@ -125,17 +131,21 @@ export const SETTINGS: Sentences<MissingSetting, 'setting'> = {
   unused: ({ paths }) => unusedSettingsText(Array.isArray(paths) ? paths : []),
 }
 
-/** The same warning is in `muster plan`, in the agent's log and in `muster doctor`. */
+/**
+ * Returns the warning about settings that the template doesn't use. It appears in `muster plan`, the
+ * agent's log and `muster doctor`.
+ */
 export function unusedSettingsText(paths: readonly string[]): string {
   const [verb, pronoun] = paths.length === 1 ? ['has', 'it'] : ['have', 'them']
-  const names = paths.map(path => say`${path}`).join(', ') // `say` would shorten the list
+  // Join the paths here, because `say` would truncate a list.
+  const names = paths.map(path => say`${path}`).join(', ')
   return (
     `${names} ${verb} no effect, because your HAProxy template does not use ${pronoun}. ` +
     `Either copy the lines for ${pronoun} from the output of muster template, or remove ${pronoun} from the configuration`
   )
 }
 
-/** Explains what Muster did about a change that somebody else made in HAProxy. */
+/** The messages that explain what Muster did about a change that someone else made to HAProxy. */
 export const DRIFTS: Sentences<DriftReport, 'outcome'> = {
   restored: 'restored',
   kept: 'kept until someone runs muster apply, because balancer.drift is set to adopt',
@@ -154,7 +164,7 @@ const PROBLEMS: Readonly<Record<string, BalancerProblem['code']>> = {
   EACCES: 'disk',
 }
 
-/** Finds the code for an error of the balancer. Unknown errors get `balancer-problem`. */
+/** Maps an error's code to the corresponding alert code. Unknown errors become `balancer-problem`. */
 export function toBalancerProblem({ code, message }: HaproxyProblem): BalancerProblem {
   return { code: PROBLEMS[code] ?? 'balancer-problem', message }
 }

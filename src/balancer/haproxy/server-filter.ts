@@ -6,14 +6,14 @@ const SERVERS_MAX = 20_000
 const WARNINGS_MAX = 1_000
 
 /**
- * Keeps invalid servers away from HAProxy. Counts them, and logs the first invalid server of each
- * member.
+ * Filters out invalid servers before they reach HAProxy. It counts the refused servers, and logs the
+ * first one of each member.
  */
 export class ServerFilter {
-  /** The number of invalid servers since the start. */
+  /** The number of times a server was refused since the agent started. */
   refusedCount = 0
   readonly #log: Log
-  /** The members whose refused endpoint has been logged. */
+  /** The members for which a refused endpoint was already logged. */
   readonly #warned = new Set<string>()
 
   constructor(log: Log) {

@@ -31,10 +31,16 @@ import { maintenanceMap } from './file/protections.ts'
 import type { Render } from './file/template.ts'
 
 const START_TIMEOUT_MS = 10_000
-/** More time for each ordered certificate. HAProxy loads one in 3 ms of CPU time, but a host that boots is busy. */
+/**
+ * The additional startup time allowed for each automatically obtained certificate. HAProxy needs only 3
+ * ms of CPU time to load a certificate, but a host is busy while it boots.
+ */
 const START_MS_PER_CERTIFICATE = 100
 const START_POLL_MS = 10
-/** Extra time for HAProxy to stop, because it may still queue and retry its last requests. */
+/**
+ * The additional time that HAProxy gets to stop, because its last requests may still be queued and
+ * retried.
+ */
 const STOP_SPARE_MS = 10_000
 const OTHER_FILE =
   'HAProxy was started with a different file from the one in balancer.config, and will not switch files until you stop HAProxy'
@@ -43,11 +49,13 @@ const BROKEN_TEMPLATE =
   'Correct the template, then send SIGHUP'
 
 /**
- * Starts HAProxy, or adopts the one that runs, and keeps it in the wanted state. A new HAProxy
- * starts with the servers of the last file. An adopted HAProxy is reloaded only if its
- * configuration differs. After an error, everything that was started is stopped again.
- * @throws HaproxyMissingError, HaproxyTooOldError, BalancerConfigError, BindError,
- * HaproxyStartError. TemplateError and ConfigRefusedError only if there is no last good file
+ * Starts HAProxy, or adopts an HAProxy that is already running, and keeps it in the desired state. A
+ * new HAProxy starts with the servers from the previous configuration file. An adopted HAProxy is
+ * reloaded only if its configuration differs. If an error occurs, everything that was started is
+ * stopped again.
+ * @throws HaproxyMissingError, HaproxyTooOldError, BalancerConfigError, BindError or HaproxyStartError.
+ *   TemplateError and ConfigRefusedError are thrown only if there is no earlier working configuration
+ *   file to fall back on.
  */
 export async function startBalancer(
   wantedConfig: BalancerConfig,
@@ -81,7 +89,7 @@ export async function startBalancer(
   else await writeFirstFile(control, reconciler, savedServers, log)
   await using scope = new Scope()
   const queryServingPools = servingPoolsQuery(socketPaths(config), clock)
-  // The request queue has the sockets where requests wait while a pool has no server.
+  // The request queue provides the sockets on which requests wait while a pool has no server.
   const requestQueue = new RequestQueue({ clock, log, queryServingPools })
   scope.defer(() => requestQueue.stop())
   await requestQueue.setPools(queuedPools(config))
@@ -93,16 +101,16 @@ export async function startBalancer(
   }
   const parts = { control, reconciler, requestQueue, startProblem, wasHaproxyRunning }
   const balancer = new Balancer({ ...deps, ...parts })
-  scope.move() // `balancer.stop()` will stop the request queue and HAProxy
+  scope.move() // From here on, `balancer.stop()` is responsible for stopping the request queue and HAProxy.
   balancer.wake()
   return balancer
 }
 
 /**
- * Returns the command that runs HAProxy, and how to stop it. `-db` keeps HAProxy in the
- * foreground, where the supervisor can watch it, even if its file says `daemon`. A stop may take
- * as long as the slowest server needs to answer. Pools in mode tcp do not count, because their
- * connections may never end.
+ * Builds the command that runs HAProxy, and the settings for stopping it. `-db` keeps HAProxy in the
+ * foreground even if its configuration says `daemon`, so that the supervisor can monitor it. The stop
+ * timeout is based on the longest server timeout of the HTTP pools. TCP pools are ignored, because
+ * their connections may never end.
  */
 export function haproxySpec(config: BalancerConfig, haproxyPath: string): HaproxySpec {
   const master = `${socketPaths(config).master},mode,600,level,admin`
@@ -139,7 +147,10 @@ async function adoptHaproxy(
   reconciler.takeOver({ text: control.fileText ?? '', loaded: control.loaded, servers, savedServers })
 }
 
-/** Writes the file for a new HAProxy. If HAProxy refuses the file, or the disk is full, the last good one stays. */
+/**
+ * Writes the configuration file for a new HAProxy. If HAProxy rejects the file or the disk is full, the
+ * last working file is kept.
+ */
 async function writeFirstFile(
   control: HaproxyControl,
   reconciler: Reconciler,
@@ -150,7 +161,8 @@ async function writeFirstFile(
   const text = lastFile ?? ''
   reconciler.takeOver({ text, loaded: parseStructure(text), servers: undefined, savedServers })
   const newFile = reconciler.renderFile()
-  // HAProxy may not notice that a port is in use: it can share the port (SO_REUSEPORT).
+  // Check the ports first. HAProxy may not notice that a port is already in use, because it can share
+  // the port through SO_REUSEPORT.
   await assertBindable(bindAddresses(parseStructure(newFile)))
   try {
     await control.install(newFile)
@@ -164,7 +176,11 @@ async function writeFirstFile(
   }
 }
 
-/** Waits until HAProxy answers on its master socket. @throws HaproxyStartError after 10 s or more */
+/**
+ * Waits until HAProxy responds on its master socket.
+ * @throws HaproxyStartError if HAProxy doesn't respond within 10 s, plus some extra time for each
+ *   certificate.
+ */
 async function waitUntilReady(
   control: HaproxyControl,
   { frontends }: BalancerConfig,
@@ -187,11 +203,12 @@ async function waitUntilReady(
 }
 
 /**
- * Checks whether a balancer with this configuration can be started. Call this before anything else is
- * started. If HAProxy has no file yet, renders a file without servers, and writes it if `haproxy -c`
- * accepts it.
- * @throws HaproxyMissingError, HaproxyTooOldError, BalancerConfigError, BindError, ConfigRefusedError.
- * TemplateError only if there is no last good file
+ * Verifies that a load balancer can be started with this configuration. Call it before starting
+ * anything else. If HAProxy has no configuration file yet, this renders one without servers, and writes
+ * it if `haproxy -c` accepts it.
+ * @throws HaproxyMissingError, HaproxyTooOldError, BalancerConfigError, BindError or
+ *   ConfigRefusedError. TemplateError is thrown only if there is no earlier working configuration file
+ *   to fall back on.
  */
 export async function assertStartable(
   config: BalancerConfig,
@@ -204,10 +221,11 @@ export async function assertStartable(
   const lastFile = await readIfThere(running?.configPath ?? config.configPath)
   try {
     const render = await loadTemplate(config)
-    if (running !== undefined) return // HAProxy keeps its old file if it refuses the new one
+    // A running HAProxy keeps its old configuration if it rejects the new one.
+    if (running !== undefined) return
     const text = await firstFileOf(config, render)
     await assertBindable(bindAddresses(parseStructure(text)))
-    if (lastFile !== undefined) return // HAProxy can start with the last file
+    if (lastFile !== undefined) return // HAProxy can fall back on the previous configuration file.
     await makeDirectories(config.runDir, config.configPath)
     await new HaproxyControl(haproxy, paths, clock, log).install(text)
   } catch (failure) {
@@ -222,7 +240,8 @@ async function firstFileOf(config: BalancerConfig, render: Render): Promise<stri
 }
 
 /**
- * Renders HAProxy's file twice: `first` has no members, and `sample` has a made-up member in each pool.
+ * Renders two versions of HAProxy's configuration file: `first` has no members, and `sample` has a
+ * fictitious member in each pool.
  * @throws TemplateError
  */
 export async function filesOf(config: BalancerConfig): Promise<{ first: string; sample: string }> {

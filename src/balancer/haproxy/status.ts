@@ -1,4 +1,7 @@
-/** The status of a balancer, and how it follows from the decisions and from HAProxy's file. Pure. */
+/**
+ * Defines a load balancer's status, and derives it from the decisions about servers and from HAProxy's
+ * configuration. This file does no I/O.
+ */
 import { formatAddress, groupBy } from '../../base/tools/index.ts'
 import { poolOfBackend } from './backends.ts'
 import { type BalancerConfig, queuePath } from './config/config.ts'
@@ -27,12 +30,18 @@ export interface ServerStatus {
   /** True if the server gets requests only while no other server is up. */
   readonly isBackup?: boolean | undefined
   readonly slot: string | undefined
-  /** `entering`: no probe has succeeded yet. `down`: should take traffic, but does not. */
+  /**
+   * The server's state. `entering` means that no probe has succeeded yet. `down` means that the server
+   * should be in rotation but isn't.
+   */
   readonly state: 'ready' | 'down' | 'entering' | 'drain' | 'maint'
   readonly reason: Reason
-  /** How often checks have taken the server out of traffic since it was added. */
+  /** How many times health checks have taken the server out of rotation since it was added. */
   readonly downs: number
-  /** `unclaimed`: HAProxy has the server, but its member is unknown. */
+  /**
+   * The liveness of the server's member. `unclaimed` means that the server exists in HAProxy, but its
+   * member is unknown.
+   */
   readonly liveness: Liveness | 'unclaimed'
   readonly source?: Source | undefined
 }
@@ -47,23 +56,26 @@ export interface BalancerStatus {
     readonly version: string
     readonly workerPid: number | undefined
     readonly state: string
-    /** HAProxy was already running when this agent started. */
+    /** True if HAProxy was already running when this agent started. */
     readonly adopted: boolean
-    /** Workers from before a reload that still have connections. */
+    /** The HAProxy workers from before a reload that still have open connections. */
     readonly oldWorkers: readonly OldWorker[]
   }
   readonly pools: readonly {
     readonly name: string
     readonly servers: readonly ServerStatus[]
-    /** The fixed servers of a user's template that belong to no member. */
+    /** The fixed servers in a user's template that don't belong to any member. */
     readonly staticServers: readonly StaticServerStatus[]
     /** True if all static servers of the pool are `disabled` in the template. */
     readonly isDisabled?: boolean | undefined
-    /** Retries since this agent's start or HAProxy's last reload. */
+    /** The number of retries since this agent started or HAProxy last reloaded. */
     readonly retries: number
-    /** Number of requests that wait for a server. */
+    /** The number of requests that are waiting for a server. */
     readonly waiting: number
-    /** How long a request may wait for a server (`hold.time`), ms. 0: requests do not wait. */
+    /**
+     * How long a request may wait for a server (`hold.time`), in milliseconds. 0 means that requests
+     * don't wait.
+     */
     readonly holdMs: number
     /**
      * True while requests may wait longer than `holdMs`, because the pool's first server is starting.
@@ -74,21 +86,24 @@ export interface BalancerStatus {
   }[]
   readonly reloads: number
   readonly runtimeCommands: number
-  /** Number of invalid endpoints that were refused since the start. */
+  /** The number of times an invalid endpoint was refused since the agent started. */
   readonly refused: number
-  /** The current problem, for example why HAProxy does not run. */
+  /** The current problem, if any, such as the reason why HAProxy isn't running. */
   readonly problem: HaproxyProblem | undefined
-  /** Settings that HAProxy's file lacks. Without them, requests are lost when a server crashes. */
+  /**
+   * The settings that are missing from HAProxy's configuration. Without them, requests are lost when a
+   * server crashes.
+   */
   readonly missingSettings: readonly MissingSetting[]
-  /** HAProxy's file has no `log stdout` line, so the access log stays empty. */
+  /** True if HAProxy's configuration has no `log stdout` line, so that the access log stays empty. */
   readonly lacksAccessLog: boolean
-  /** The faults that outlier detection sees now, such as a flapping server. */
+  /** The problems that outlier detection currently reports, such as a flapping server. */
   readonly detections: readonly Detection[]
-  /** Changes that somebody else has made in HAProxy. The newest is last. */
+  /** The changes that someone else made to HAProxy, oldest first. */
   readonly drifts: readonly DriftReport[]
 }
 
-/** The parts of a balancer that the status is read from. */
+/** The components of a load balancer from which the status is read. */
 interface StatusSources {
   readonly control: Pick<HaproxyControl, 'loaded' | 'workerPid'>
   readonly reconciler: Pick<Reconciler, 'decisions' | 'layout' | 'observedServer'>
@@ -117,7 +132,10 @@ export function poolStatuses(sources: StatusSources, onlyPool?: string): Balance
   }))
 }
 
-/** Tells whether a server in HAProxy belongs to a member. @param server such as `web/app-1` */
+/**
+ * Returns true if a server in HAProxy belongs to a member.
+ * @param server The server's key, such as `web/app-1`.
+ */
 export function hasMember(
   server: string,
   { control, reconciler }: StatusSources,
@@ -170,7 +188,7 @@ function staticServers(pool: string, sources: StatusSources): StaticServerStatus
     if (live === undefined || hasMember(key, sources, pool)) return []
     const { ip, port, admin, isUp } = live
     const line = serverLines(control.loaded).get(key)
-    if (line === undefined && admin === 'maint') return [] // a free place of a `server-template`
+    if (line === undefined && admin === 'maint') return [] // Skip the unused entries of a `server-template`.
     const hasPort = port > 0 && line?.ipWithoutPort === undefined
     const address = hasPort ? formatAddress(live) : ip
     return [{ name, address, state: admin === 'ready' && !isUp ? 'down' : admin }]
@@ -178,8 +196,8 @@ function staticServers(pool: string, sources: StatusSources): StaticServerStatus
 }
 
 /**
- * A cache of each pool's `PoolInFile`. Finding these values takes a search of the whole file, and the
- * status is read several times a second. They change only with a reload.
+ * Caches each pool's `PoolInFile`, because computing it searches the whole configuration file and the
+ * status is read several times a second. The values change only when HAProxy reloads.
  */
 const poolsInFile = new WeakMap<
   BalancerConfig,

@@ -1,4 +1,7 @@
-/** One visitor cannot take all workers of an application, and ordinary crowds behind one address do not notice that. */
+/**
+ * Tests that a single client can't occupy all of an application's workers, and that these limits don't
+ * affect many ordinary users who share an IP address.
+ */
 // @module-tag system
 import { once } from 'node:events'
 import { request, type ServerResponse } from 'node:http'
@@ -19,7 +22,10 @@ afterEach(endAll)
 const OTHER = [...STATUS, '--interface', '127.0.8.2']
 const PATIENT = { outliers: false, timeouts: { server: '10m' } }
 
-/** Starts a site whose server answers `/` when it has read the body. It keeps all other requests in `held`. */
+/**
+ * Starts a site whose server responds to `/` once it has read the request body. All other requests stay
+ * open, and their responses are collected in `held`.
+ */
 async function siteThatHolds(given: Parameters<typeof siteWith>[1] = {}) {
   const held: ServerResponse[] = []
   const servers = await serversWith(1, (incoming, response) => {
@@ -30,12 +36,15 @@ async function siteThatHolds(given: Parameters<typeof siteWith>[1] = {}) {
   const site = await siteWith(servers, { pools: { web: PATIENT }, ...given })
   const openCount = async () =>
     (await site.balancer.counters()).reduce((sum, { open }) => sum + open, 0)
-  /** Waits until HAProxy has so many open requests. */
+  /** Waits until HAProxy has at least `count` open requests. */
   const untilOpen = (count: number) => until(async () => (await openCount()) >= count)
   const ask = <T>(use: (haproxy: RuntimeSession) => Promise<T>) =>
     withSession(socketPaths(site.config), { clock: systemClock, timeoutMs: 60_000 }, use)
   const command = (line: string) => ask(haproxy => haproxy.command(line))
-  /** Waits for so many slow sessions. Then does what the agent does if their servers are silent. */
+  /**
+   * Waits for `slowCount` sessions with a slow client, then limits those clients as the agent does when
+   * servers stop responding.
+   */
   const limitAt = async (slowCount: number, proxies: readonly string[] = []) => {
     const sessions = async () => parseSessions(await command('show sess'))
     await until(async () => (await sessions()).filter(each => each.waitsForClient).length >= slowCount)
@@ -51,7 +60,7 @@ function send(port: number, path: string, headers: object = {}, method = 'GET') 
   return sent.on('error', () => undefined)
 }
 
-/** Begins downloads, and does not read them. */
+/** Starts `count` large downloads whose responses the client never reads. */
 async function stallDownloads(
   site: { port: number; held: ServerResponse[] },
   count: number,
@@ -99,7 +108,8 @@ test.each([[[]], [['127.0.0.0/8']]])(
     await until(() => site.held.length >= 8)
     const other = ['-H', 'X-Forwarded-For: 203.0.113.2', '--data', 'x'.repeat(20_000)]
     expect(await curl(...OTHER, ...other, site.http)).toBe('200 ')
-    expect(site.held.length).toBeLessThan(12) // threads can admit two at the same moment
+    // Can exceed 8, because two threads can each admit an upload at the same moment.
+    expect(site.held.length).toBeLessThan(12)
 
     for (const upload of uploads) upload.end(Buffer.alloc(20_000))
     await until(() => site.held.map(response => response.end()).length === 30)
@@ -203,7 +213,10 @@ test('without client_limits, all uploads of a visitor reach the server', async (
   await until(() => site.held.length === 60)
 })
 
-/** Gives the balancer a sample, as the agent does each second. It then probes the server. */
+/**
+ * Passes a traffic sample to the load balancer, as the agent does every second. This makes the load
+ * balancer probe the server.
+ */
 function sample({ balancer }: Awaited<ReturnType<typeof siteThatHolds>>): true {
   balancer.addSample({ spanMs: 1_000, servers: [], pools: new Map([['web', { queued: 0, open: 1 }]]) })
   return true
@@ -244,7 +257,7 @@ test('an office has 300 WebSockets and 300 long polls, and still gets its pages'
   const upgrade = {
     connection: 'upgrade',
     upgrade: 'websocket',
-    'sec-websocket-key': 'dGhlIHNhbXBsZSBub25jZQ==', // the example of RFC 6455
+    'sec-websocket-key': 'dGhlIHNhbXBsZSBub25jZQ==', // The example key from RFC 6455.
     'sec-websocket-accept': 's3pPLMBiTxaQ9kYGzzhZRbK+xOo=',
   }
   for (let count = 0; count < 300; count++)
@@ -277,7 +290,8 @@ test("a visitor with many requests steps back in the queue of a pool's servers",
 
 test('one address that takes all its connections does not close a pool for the others', async () => {
   const site = await siteThatHolds({ max_connections: 100, pools: { web: PATIENT, other: {} } })
-  // The limit is 80. With several threads, HAProxy's count can be too high for a moment, so it may refuse earlier.
+  // The limit is 80 connections. HAProxy may refuse a connection earlier, because with several threads
+  // its count can briefly be too high.
   let isRefused = false
   for (let count = 1; !isRefused; count++) {
     send(site.port, '/', { 'content-length': 100 })

@@ -1,12 +1,12 @@
 /**
- * Finds the settings that the user has written and that their own template ignores.
+ * Finds the settings that the user has set but that their custom HAProxy template ignores.
  *
- * The template itself gives the answer: it is rendered with other values for the setting, and the setting
- * is unused if the output never changes. Comparing with the default would not be enough, because it would
- * miss `balance: leastconn` beside a template that says `balance roundrobin`.
+ * The template is rendered with different values for each setting, and the setting is unused if the
+ * output never changes. Comparing only with the default value wouldn't be enough, because that would
+ * miss `balance: leastconn` combined with a template that says `balance roundrobin`.
  *
- * A setting is reported only if the same values do change the output of the built-in template. This leaves
- * out the settings that are not meant for HAProxy, such as `min_servers`.
+ * A setting is reported only if the same values do change the output of the built-in template. This
+ * excludes settings that aren't meant for HAProxy, such as `min_servers`.
  */
 import { poolOf } from '../pool/index.ts'
 import { serversToLimit } from './apply/connection-limits.ts'
@@ -16,16 +16,20 @@ import { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
 import { parseStructure } from './file/config-structure.ts'
 import { compileTemplate, exampleData, type Render } from './file/template.ts'
 
-/** The keys of a setting below `balancer`, such as `['pools', 'web', 'sticky']`. */
+/** The path of a setting below `balancer`, such as `['pools', 'web', 'sticky']`. */
 type Path = readonly string[]
 
-/** Keeps the warning readable, and bounds the time for a configuration with many pools. */
+/**
+ * The maximum number of unused settings to report. It keeps the warning readable, and limits the search
+ * time for a configuration with many pools.
+ */
 const REPORTED_MAX = 10
 
 /**
- * Returns the first unused settings among `config.writtenSettings`.
- * @param render the user's template
- * @returns names such as `balancer.pools.web.sticky`
+ * Returns up to `REPORTED_MAX` of the settings in `config.writtenSettings` that the user's template
+ * ignores.
+ * @param render The user's template.
+ * @returns Names such as `balancer.pools.web.sticky`.
  */
 export async function findUnusedSettings(config: BalancerConfig, render: Render): Promise<string[]> {
   const file = render(exampleData(config))
@@ -34,7 +38,8 @@ export async function findUnusedSettings(config: BalancerConfig, render: Render)
   const unused: string[] = []
   for (const path of config.writtenSettings ?? []) {
     if (unused.length === REPORTED_MAX) break
-    // Rendering only the setting's pool settles most cases, and keeps the cost linear in the number of pools.
+    // Render only the setting's own pool first. That decides most cases, and keeps the cost linear in
+    // the number of pools.
     const pool = path[0] === 'pools' ? path[1] : undefined
     if (ownReads(path, pool) || worksThroughAgent(path, config, file)) continue
     builtInReads ??= readTest(
@@ -46,7 +51,10 @@ export async function findUnusedSettings(config: BalancerConfig, render: Render)
   return unused
 }
 
-/** Tells whether another value of a setting changes a template's output. @param onlyPool leaves out the other pools */
+/**
+ * Returns true if changing the value of the setting at `path` changes a template's output.
+ * @param onlyPool If given, only this pool is rendered.
+ */
 type ReadTest = (path: Path, onlyPool?: string) => boolean
 
 function readTest(render: Render, whole: BalancerConfig): ReadTest {
@@ -62,7 +70,10 @@ function readTest(render: Render, whole: BalancerConfig): ReadTest {
   }
 }
 
-/** Returns undefined if the configuration cannot be rendered, because made-up values can be invalid. */
+/**
+ * Renders the template with example data. Returns undefined if rendering fails, which is expected
+ * because the trial values can be invalid.
+ */
 function renderSample(config: BalancerConfig, render: Render): string | undefined {
   try {
     return render(exampleData(config, pool => pool.slots))
@@ -71,11 +82,12 @@ function renderSample(config: BalancerConfig, render: Render): string | undefine
   }
 }
 
-/** Returns copies of the configuration that have other values for one setting. */
+/** Returns copies of the configuration in which the setting at `path` has different values. */
 function variantsOf(config: BalancerConfig, path: Path): BalancerConfig[] {
   const variants = otherValuesAt(config, path) as BalancerConfig[]
   if (path[0] !== 'pools' || path[2] !== 'domains') return variants
-  // The schema has already turned the domains into routes, certificates and the default pool of a frontend.
+  // The schema has already expanded `domains` into routes, certificates and a frontend's default pool,
+  // so add a variant without those as well.
   const frontends = Object.entries(config.frontends).map(([name, frontend]) => {
     const pool = config.pools[path[1] ?? '']?.domains?.includes('*') ? null : frontend.pool
     const without: FrontendSettings = { ...frontend, pool, routes: [], tls: null }
@@ -91,7 +103,10 @@ function otherValuesAt(value: unknown, [key, ...rest]: Path): unknown[] {
   return otherValuesAt(inner, rest).map(other => ({ ...value, [key]: other }))
 }
 
-/** Returns a different value, and the value that usually means "off", because a template may only test for that. */
+/**
+ * Returns trial replacements for a setting's value. They include the value that usually means "off",
+ * because a template may only test whether the setting is on.
+ */
 function otherValues(value: unknown): unknown[] {
   if (typeof value === 'boolean') return [!value]
   if (typeof value === 'number') return [value + 1, 0]
@@ -102,14 +117,15 @@ function otherValues(value: unknown): unknown[] {
 }
 
 /**
- * Tells whether a setting has its effect although the template does not read it. This concerns the few
- * settings that both the built-in template and the agent use.
- * @param file the output of the user's template
+ * Returns true if a setting takes effect through the agent even though the template doesn't read it.
+ * This applies to the few settings that both the built-in template and the agent use.
+ * @param file The output of the user's template.
  */
 function worksThroughAgent(path: Path, config: BalancerConfig, file: string): boolean {
   const [section, name = '', ...keys] = path
   const setting = keys.join('.')
-  if (section === 'frontends') return setting === 'tls.hosts' // the agent orders the certificates
+  // The agent orders the certificates for these domains.
+  if (section === 'frontends') return setting === 'tls.hosts'
   const pool = section === 'pools' ? config.pools[name] : undefined
   if (pool === undefined) return false
   if (setting === 'port' || setting === 'mode' || setting === 'outliers') return true
@@ -126,9 +142,10 @@ function worksThroughAgent(path: Path, config: BalancerConfig, file: string): bo
 }
 
 /**
- * The agent probes servers itself, and some settings tell it how. If the template has the same thing as
- * fixed text, such a setting keeps the two alike. For example, `muster import` writes `check.http` for that.
- * @returns the text that HAProxy's file then contains. Undefined for all other settings
+ * Returns the string that HAProxy's configuration contains if the template hard-codes the equivalent of
+ * a probe setting. Such a setting is still useful, because it makes the agent's own probes match
+ * HAProxy's health checks. For example, `muster import` writes `check.http` for this purpose.
+ * @returns undefined if the setting doesn't affect the agent's probes.
  */
 function probeWordOf(setting: string, { check }: PoolSettings): string | undefined {
   const words: Readonly<Record<string, string>> = {

@@ -1,4 +1,7 @@
-/** Visitors are untrusted: no header of theirs is believed, and each gets a bounded share. */
+/**
+ * Tests that the load balancer doesn't trust clients: it ignores their forwarding headers, and limits
+ * each client's share of its resources.
+ */
 // @module-tag system
 import { once } from 'node:events'
 import { request } from 'node:http'
@@ -12,7 +15,10 @@ import { until } from '../../../test/harness/wait.ts'
 
 afterEach(endAll)
 
-/** Starts a server that answers with the request's header lines, except those that every request has. */
+/**
+ * Starts a server that responds with the request's header lines, except for the headers that every
+ * request has.
+ */
 const echoServers = () =>
   serversWith(1, ({ rawHeaders }, response) => {
     const lines = rawHeaders.flatMap((name, at) =>
@@ -80,10 +86,10 @@ test('behind trusted proxies, the visitor is the last address that the proxy has
       ...FORGED.filter(header => !/^X-Forwarded-(For|Proto)/.test(header)),
     ]
     expect(await headersSeen(site.http, '127.0.9.1', ...headers)).toEqual(own(visitor, 'https'))
-    await until(() => site.requests().length > index) // so the lines keep their order
+    await until(() => site.requests().length > index) // Keeps the access log lines in order.
   }
   expect(site.requests().map(({ client }) => client)).toEqual(Object.values(visitors))
-  // A proxy sends many visitors over one connection.
+  // A proxy sends the requests of many clients over one connection.
   const from = (visitor: string) => [
     '--interface',
     '127.0.9.1',
@@ -146,7 +152,7 @@ test("a trusted proxy's idle connection is open for longer than the 60 s of AWS"
 }, async () => {
   const site = await siteWith(await echoServers(), { trusted_proxies: '127.0.9.1' })
   const socket = await openConnection(site.port, '127.0.9.1')
-  // This body gets its 408 after 60 s, which serves as the clock.
+  // This unfinished request gets a 408 after 60 s, so the test uses it as a timer.
   const slow = connect(site.port, SITE_IP)
   slow.write('POST / HTTP/1.1\r\nHost: shop.test\r\nContent-Length: 20000\r\n\r\nx')
   expect(String(await once(slow, 'data'))).toMatch(/^HTTP.1.1 408/)
@@ -169,7 +175,10 @@ test('CONNECT reaches no server', async () => {
   expect(await curl(...STATUS, ...connectTo, site.http)).toBe('405 ')
 })
 
-/** Opens a connection and sends a GET. @returns undefined if the connection ends without a response */
+/**
+ * Opens a connection and sends a GET request.
+ * @returns the socket, or undefined if the connection closes without a response
+ */
 function openConnection(port: number, localAddress: string): Promise<Socket | undefined> {
   const socket = connect({ host: SITE_IP, port, localAddress })
   endings.push(async () => socket.destroy())
@@ -186,7 +195,7 @@ async function countOpened(port: number, from: string, count: number): Promise<n
   return opened
 }
 
-/** Idle connections stay open, even if a busy machine needs minutes for the test. */
+/** Keeps idle connections open, even if the test takes minutes on a busy machine. */
 const extra = { defaults: 'timeout http-keep-alive 10m' }
 
 test('one address gets most connections, but never the last ones', async () => {
@@ -195,7 +204,8 @@ test('one address gets most connections, but never the last ones', async () => {
   expect(await countOpened(site.port, '127.0.8.1', 220)).toBe(160)
   expect(await countOpened(site.port, '127.0.8.2', 6)).toBe(6)
   expect(await countOpened(site.port, '127.0.9.1', 30)).toBe(30)
-  await until(() => site.balancer.counters().then(Boolean, () => false)) // a busy HAProxy can answer too late
+  // Retries, because a busy HAProxy can respond too late.
+  await until(() => site.balancer.counters().then(Boolean, () => false))
   expect(site.balancer.countRefused()).toBe(60)
 })
 
@@ -222,7 +232,7 @@ test('one address cannot use up the connections to servers with HTTP/2', async (
   expect(await curl(...STATUS, '--interface', '127.0.8.2', site.https)).toBe('200 ')
 })
 
-/** Sends a GET that waits for a server. @returns its status */
+/** Sends a GET request that waits in the queue for a server, and returns the response status. */
 async function waitingRequest(port: number, localAddress: string, host = 'shop.test') {
   const sent = request({ host: SITE_IP, port, localAddress, agent: false, headers: { host } }).end()
   const [response] = (await once(sent, 'response')) as [{ statusCode: number; resume(): void }]

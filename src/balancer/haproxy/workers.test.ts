@@ -1,4 +1,4 @@
-/** HAProxy's workers are the processes that handle requests. */
+/** Tests HAProxy's workers, which are the processes that handle requests. */
 // @module-tag system
 import { spawn } from 'node:child_process'
 import { existsSync, readFileSync, readlinkSync } from 'node:fs'
@@ -63,10 +63,11 @@ test('an HAProxy that runs completely as root is taken over, and its next worker
   expect(await master()).toMatchObject({ pid })
 })
 
-/** Sends a request to the socket where requests wait, as HAProxy does. @returns the status */
+/** Sends a request to the request queue's socket, as HAProxy does, and returns the response status. */
 function askQueue(socketPath: string): Promise<number | undefined> {
   return new Promise((resolve, reject) => {
-    const headers = { 'x-muster-queue': '1' } // from another worker than the current one
+    // Marks the request as coming from a worker other than the current one.
+    const headers = { 'x-muster-queue': '1' }
     const sent = request({ socketPath, headers }, ({ statusCode }) => resolve(statusCode))
     sent.once('error', reject).end()
   })
@@ -76,7 +77,7 @@ test.each(['user haproxy', 'user haproxy\n  chroot {{settings.chroot}}'])(
   'requests wait for a server with a template that has the line: %s',
   async global => {
     const { start, config, port } = await rig()
-    await chmod(config.runDir, 0o711) // as agents make it
+    await chmod(config.runDir, 0o711) // The mode that an agent gives this directory.
     const source = `global
   ${global}
   stats socket {{settings.adminSocket}} mode 600 level admin
@@ -132,12 +133,12 @@ async function isolation(config: BalancerConfig) {
   return { ...(await findWorkerUser()), root: chrootOf(config) }
 }
 
-/** Returns the user, the group and the root directory of each worker, the current one first. */
+/** Returns the user, group and root directory of each worker, starting with the current worker. */
 function workersOf(config: BalancerConfig) {
   return eventually(() => readWorkers(config), Boolean)
 }
 
-/** @throws if a worker ends meanwhile, or if none has started yet */
+/** @throws if a worker exits while it is being inspected, or if no worker has started yet */
 async function readWorkers(config: BalancerConfig) {
   const { workerPid, oldWorkerPids } = await showProcesses(socketPaths(config).master, systemClock)
   return [workerPid as number, ...oldWorkerPids].map(pid => {

@@ -5,7 +5,7 @@ import { AccessLogReader } from './access-log-reader.ts'
 
 const LINE_BYTES = 128
 
-/** Reads one second with 10,000 requests. Each fourth has the status 502. */
+/** Reads one second of an access log with 10,000 requests, of which every fourth has the status 502. */
 function readSecond(hasFailures: boolean) {
   let end = 0
   let [readLines, parsedLines] = [0, 0]

@@ -3,7 +3,9 @@ import { ACCESS_LOG } from '../../host/logs/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import { GRPC_FAULTS } from './failures.ts'
 
-/** A sample of the requests in the access log. Each of them represents `weight` real requests. */
+/**
+ * A sample of the requests in the access log. Each sampled request stands for `weight` real requests.
+ */
 export interface LogSample {
   readonly requests: readonly AccessRecord[]
   readonly weight: number
@@ -13,38 +15,51 @@ export interface LogSample {
 export interface LoggedRequests {
   /** All requests that ended before their response was complete, or that ended with a gRPC error. */
   readonly earlyEnds: readonly AccessRecord[]
-  /** The requests with a complete response and a status 5xx. */
+  /** A sample of the requests that got a complete response with a 5xx status. */
   readonly errors: LogSample
-  /** Requests of any kind, to measure the response times. */
+  /** A sample of all requests, which is used to measure response times. */
   readonly all: LogSample
 }
 
 /**
- * After a sample with failures, this many more samples also read all log lines. A line reaches the log a
- * moment after HAProxy has counted its request.
+ * The number of further samples that read every log line after a sample with failures. They are needed
+ * because a line reaches the log slightly later than HAProxy counts its request.
  */
 const LATE_SAMPLES = 2
-/** The limit of log pages in one read. A page has 256 KiB, so 20 pages hold about 30,000 requests. */
+/**
+ * The maximum number of log pages in one read. A page is 256 KiB, so 20 pages hold about 30,000
+ * requests.
+ */
 const PAGES_MAX = 20
 /**
- * The limit of lines in one `LogSample`. The newest lines are kept. This bounds the cost at any traffic.
+ * The maximum number of lines in one `LogSample`, which limits the cost regardless of the traffic. The
+ * newest lines are kept.
  */
 export const SAMPLE_LINES_MAX = 500
 const SAMPLE_BYTES_MAX = 96 * 1024
-/** `readAfter` begins with this much of the log's end: about 5,000 requests. */
+/**
+ * If it is given no position, `readAfter` starts this many bytes before the end of the log, which is
+ * about 5,000 requests.
+ */
 const RECENT_BYTES = 2 ** 20
-/** `find` reads more and more of the log's end, up to about 20,000 requests. */
+/**
+ * The smallest and largest number of bytes that `find` reads from the end of the log as it widens its
+ * search. The maximum is about 20,000 requests.
+ */
 const FIND_BYTES = { min: 2 ** 14, max: 2 ** 22 }
 const QUERY = { logs: [ACCESS_LOG], isWanted: () => true }
 const COMPLETE = ' -- '
 const ERROR = /^\d+ \S+ \S+ 5\d\d \S+ -- /
-/** A request that found no server. If it has no route, no counter shows it. */
+/**
+ * Matches the log line of a request for which no server was available. If the request matched no route,
+ * it appears in none of HAProxy's counters.
+ */
 const NO_SERVER = / SC \S+ <NOSRV> /
 const FAILED_CALL = new RegExp(` grpc=(?:${GRPC_FAULTS.join('|')})$`)
 
 /**
- * Reads from HAProxy's access log the facts that its counters lack: response times, paths, and why
- * requests have ended.
+ * Reads HAProxy's access log for the information that its counters don't provide: response times,
+ * paths, and the reasons why requests ended.
  */
 export class AccessLogReader {
   readonly #supervisor: Pick<Supervisor, 'readLogs'>
@@ -62,26 +77,28 @@ export class AccessLogReader {
   }
 
   /**
-   * Returns the requests since the last call. Call it each second.
-   * @param hasFailures true if HAProxy's counters show failed or aborted requests. Then all new lines
-   * are read, and otherwise only the newest ones
-   * @returns undefined if HAProxy writes no access log that Muster can read
+   * Returns the requests that were logged since the last call. Call it once a second.
+   * @param hasFailures True if HAProxy's counters show failed or aborted requests. In that case all new
+   *   lines are read, instead of only the newest.
+   * @returns undefined if HAProxy doesn't write an access log that Muster can read.
    */
   read(hasFailures: boolean): LoggedRequests | undefined {
     if (!this.#balancer.writesAccessLog()) return undefined
     this.#samplesLeft = hasFailures ? LATE_SAMPLES + 1 : Math.max(0, this.#samplesLeft - 1)
     const needsAll = this.#samplesLeft > 0
     const { lines, weight } = this.#readLines(needsAll)
-    // The first failure that no counter shows makes the next samples read all lines.
+    // These failures may not appear in any counter. Once one is seen in the log, make the next samples
+    // read every line.
     if (lines.some(text => FAILED_CALL.test(text) || NO_SERVER.test(text)))
       this.#samplesLeft = LATE_SAMPLES + 1
     return this.#requestsIn(lines, weight, needsAll ? weight : 1)
   }
 
   /**
-   * Returns the requests after a position in the log, and the next position. It does not affect `read`.
-   * @param after default: the position of some recent request
-   * @returns undefined if HAProxy writes no access log that Muster can read
+   * Returns the requests that were logged after a position, and the position from which to continue.
+   * This doesn't affect `read`.
+   * @param after A byte position in the log. Defaults to `RECENT_BYTES` before the end.
+   * @returns undefined if HAProxy doesn't write an access log that Muster can read.
    */
   readAfter(after?: number): { requests: AccessRecord[]; position: number } | undefined {
     if (!this.#balancer.writesAccessLog()) return undefined
@@ -93,9 +110,12 @@ export class AccessLogReader {
   }
 
   /**
-   * Looks for requests by their IDs, or by the last part of their paths.
-   * @param sinceMs the wall clock time before which a request doesn't count, because a cache may have replayed its ID
-   * @returns `isComplete` is false if there is no access log, or if it has too many lines since that time
+   * Searches the end of the access log for specific requests.
+   * @param marks The strings to look for. Each is either a request ID or the last segment of a path.
+   * @param sinceMs Requests before this wall clock time are ignored, because a cache may have replayed
+   *   an old ID.
+   * @returns The marks that were `seen`. `isComplete` is false if there is no access log, or if it has
+   *   too many lines since `sinceMs` to search them all.
    */
   find(marks: readonly string[], sinceMs: number): { seen: string[]; isComplete: boolean } {
     if (!this.#balancer.writesAccessLog()) return { seen: [], isComplete: false }
@@ -130,17 +150,17 @@ export class AccessLogReader {
   }
 
   /**
-   * Reads the new lines of the access log. Unless `needsAll` is true, it reads only the newest ones.
-   * @returns `weight` is the ratio of all new bytes to the bytes that were read: above 1 if lines were
-   * skipped
+   * Reads the new lines of the access log. Unless `needsAll` is true, only the newest lines are read.
+   * @returns The lines and their `weight`, which is the ratio of all new bytes to the bytes that were
+   *   read. It is above 1 if lines were skipped.
    */
   #readLines(needsAll: boolean): { lines: string[]; weight: number } {
     const end = this.#endOfLog()
-    const begin = this.#position > end ? 0 : this.#position // the log can begin again
+    const begin = this.#position > end ? 0 : this.#position // Start over if the log was reset.
     const from = needsAll ? begin : Math.max(begin, end - SAMPLE_BYTES_MAX)
     const { lines, position } = this.#readPages(from, end)
     this.#position = Math.max(position, end)
-    if (from > begin) lines.shift() // it is only the end of a line
+    if (from > begin) lines.shift() // The first line is incomplete.
     return { lines, weight: position > from ? (this.#position - begin) / (position - from) : 1 }
   }
 

@@ -12,7 +12,10 @@ import type { Sample } from './sample.ts'
 import { Series } from './series.ts'
 import { TrafficStore } from './traffic-store.ts'
 
-/** Starts the balancers `a` and `b`, of which `a` asks each second. */
+/**
+ * Starts the load balancers `a` and `b`. In each simulated second, `a` can ask `b` for its traffic
+ * counts.
+ */
 async function twoBalancers() {
   const clock = new VirtualClock()
   const members = ['a', 'b'].map(name => ({ name, status: 'alive', tags: { role: 'balancer' } }))
@@ -55,7 +58,10 @@ async function twoBalancers() {
     return { exchange, count }
   }
   const [a, b] = [await start('a'), await start('b')]
-  /** Lets seconds pass, with these requests in each. @returns the pool on `b` as `a` knows it */
+  /**
+   * Simulates `seconds` seconds, in each of which `a` gets `ofA` requests and `b` gets `ofB` requests.
+   * @returns the traffic of the pool on `b`, as `a` knows it
+   */
   const pass = async (seconds: number, ofA: number, ofB: number) => {
     for (let second = 0; second < seconds; second++) {
       clock.advance(1_000)

@@ -1,4 +1,7 @@
-/** Balancers exchange their counts here, and nowhere else. Responses are not trusted, so they are validated. */
+/**
+ * The only place where load balancers exchange their traffic counts. Responses from other load
+ * balancers aren't trusted, so they are validated.
+ */
 import * as z from 'zod'
 import { InvalidResponseError, KeyNeededError, type RequestOf } from '../../cluster/api/index.ts'
 import { type Clock, type Scope, sleep } from '../../base/tools/index.ts'
@@ -21,50 +24,62 @@ interface AskDeps {
 interface ExchangeDeps extends AskDeps {
   readonly metrics: Pick<Metrics, 'all' | 'ofPool' | 'ofServer' | 'onSample' | 'onMiss'>
   readonly store: TrafficStore
-  /** The setting `access_log`. */
+  /** Returns the value of the `access_log` setting. */
   readonly wantsAccessLog: () => boolean
 }
 
 type Query = RequestOf<'GET /internal/counts'>
 
-/** The counts of each balancer by its name, or the reason why there are none. */
+/** Maps each load balancer's name to its traffic counts, or to the reason why they are unavailable. */
 export type AllCounts = ReadonlyMap<string, Counts | Absence>
 
-/** A server with the `id` under which all balancers count it. */
+/** A server, with the `id` under which all load balancers report its counts. */
 interface NamedServer {
   readonly id: string
   readonly address?: string | undefined
   readonly isSlow?: boolean | undefined
 }
 
-/** The last question to a balancer, and its last response. */
+/** The state of the latest request to another load balancer, and the latest response from it. */
 interface Question {
   askedAtMs: number
   pending?: { readonly response: Promise<unknown>; readonly servers: boolean } | undefined
   heard?: { readonly counts: Counts | Absence; readonly untilMs: number }
 }
 
-/** The maximum number of balancers that are asked. Any member can claim to be a balancer. */
+/**
+ * The maximum number of load balancers to query. The limit is needed because any member can claim to be
+ * a load balancer.
+ */
 const BALANCERS_MAX = 16
-/** The time limit for a response. It is short, because a person waits. */
+/** The timeout for a response. It is short because a person is waiting for the result. */
 const RESPONSE_MS_MAX = 3_000
-/** The longest wait of `ask`. The response may still come. */
+/** The longest time that `ask` waits. A response that arrives later is still stored. */
 const WAIT_MS = 500
-/** A response stays valid for this long after the next one is due. So one late response does not make a balancer missing. */
+/**
+ * How long a response stays valid after the next response is due, so that one late response doesn't
+ * make a load balancer appear to be missing.
+ */
 const VALID_MS = 3_500
-/** The pause between two questions while neither of the two balancers has traffic. */
+/**
+ * The interval between requests to another load balancer while neither that load balancer nor this one
+ * has traffic.
+ */
 const IDLE_PAUSE_MS = 5_000
 
-/** Keeps the counts of this balancer, gives them to others, and fetches theirs on demand. */
+/**
+ * Records this load balancer's traffic counts, serves them to other load balancers, and fetches their
+ * counts on demand.
+ */
 export class CountsExchange {
-  /** The pools whose servers are counted one by one. */
+  /** The pools for which counts are reported per server. */
   pools: readonly { readonly name: string; readonly servers: readonly NamedServer[] }[] = []
-  /** The loads of the pools with `scale` in the last sample. */
+  /** The load of each pool that has a `scale` setting, as of the last sample. */
   loads: ReadonlyMap<string, Load> = new Map()
   readonly #deps: ExchangeDeps
-  /** The questions to the other balancers, by their names. */
+  /** The state of the requests to the other load balancers, keyed by name. */
   readonly #questions = new Map<string, Question>()
-  /** The newest sample. Undefined while HAProxy does not answer. */
+  /** The latest sample, or undefined while HAProxy isn't responding. */
   #sample: Sample | undefined
   #hasLog = true
 
@@ -72,7 +87,7 @@ export class CountsExchange {
     this.#deps = deps
   }
 
-  /** Loads the stored counts, and adds each sample to them. Never throws. */
+  /** Loads the stored counts, and starts adding each new sample to them. Never throws. */
   async start(scope: Scope): Promise<void> {
     const { metrics, store } = this.#deps
     await store.load()
@@ -86,21 +101,23 @@ export class CountsExchange {
     )
   }
 
-  /** Answers `GET /internal/counts`. */
+  /** Handles `GET /internal/counts`. */
   async answer({ range, servers = false, ...query }: Query) {
     return countsJson(range ? await this.#ownIn({ range, ...query }) : this.#own(servers))
   }
 
-  /** Collects the counts of all balancers in a range. Never throws. */
+  /** Collects the counts of all load balancers for a time range. Never throws. */
   async inRange(query: MetricQuery): Promise<AllCounts> {
     const [own, others] = await Promise.all([this.#ownIn(query), askForCounts(this.#deps, query)])
     return new Map([[this.#deps.serf.local().name, own], ...others])
   }
 
   /**
-   * Asks the other balancers for their newest counts. Never throws, and waits only a moment. It may be called
-   * each second: without `servers`, two idle balancers ask each other only every 5 s.
-   * @param purpose raises an alert if a balancer cannot be asked
+   * Asks the other load balancers for their latest counts, and waits at most `WAIT_MS` for the
+   * responses. Never throws. It is safe to call every second, because idle load balancers are asked
+   * only every 5 s unless `servers` is set.
+   * @param servers Whether to ask for per-server counts as well.
+   * @param purpose If set, an alert is raised when a load balancer can't be asked.
    */
   async ask(servers: boolean, purpose?: 'scale'): Promise<void> {
     const { clock } = this.#deps
@@ -126,7 +143,10 @@ export class CountsExchange {
     )
   }
 
-  /** Returns the newest counts of all balancers. Those of the others are the responses to `ask`. */
+  /**
+   * Returns the latest counts of all load balancers. The counts of other load balancers come from
+   * earlier calls to `ask`.
+   */
   newest(servers: boolean): AllCounts {
     return new Map([[this.#deps.serf.local().name, this.#own(servers)], ...this.ofOthers()])
   }
@@ -147,7 +167,7 @@ export class CountsExchange {
     const counts = await askBalancer(this.#deps, name, { servers }, purpose)
     const untilMs = clock.nowMs() + VALID_MS + (isBusy(counts) ? 0 : IDLE_PAUSE_MS)
     const { counts: last, untilMs: lastUntilMs = 0 } = question.heard ?? {}
-    // Servers are asked for less often, so the last ones stay.
+    // Per-server counts are requested less often, so keep the previous ones if this response has none.
     if (typeof counts === 'object' && typeof last === 'object' && clock.nowMs() < lastUntilMs)
       counts.servers ??= last.servers
     if (counts !== 'silent') question.heard = { counts, untilMs }
@@ -189,7 +209,8 @@ export class CountsExchange {
     for (const { name: pool, servers } of this.pools)
       for (const { id, address = '', isSlow } of servers) {
         const series = metrics.ofServer(pool, address)
-        // A slow server gets few requests, but its response time is what people look for.
+        // A slow server gets few requests, so use its longer-term mean. Its response time is what the
+        // operator wants to see.
         rollup.pools.set(
           id,
           ratesOf(series, clock.nowMs(), { meanMs: isSlow ? series?.meanMs : undefined }),
@@ -199,7 +220,10 @@ export class CountsExchange {
   }
 }
 
-/** Asks all other balancers for their counts in a range. This node need not be a balancer. Never throws. */
+/**
+ * Asks all other load balancers for their counts for a time range. This node doesn't have to be a load
+ * balancer itself. Never throws.
+ */
 export async function askForCounts(deps: AskDeps, query: MetricQuery): Promise<AllCounts> {
   const asked = otherBalancersOf(deps).map(
     async ({ name, absence }) => [name, absence ?? (await askBalancer(deps, name, query))] as const,
@@ -207,7 +231,9 @@ export async function askForCounts(deps: AskDeps, query: MetricQuery): Promise<A
   return new Map(await Promise.all(asked))
 }
 
-/** Lists the other balancers. Those with an `absence` cannot be asked. */
+/**
+ * Lists the other load balancers. An entry with an `absence` can't be queried, and `absence` says why.
+ */
 function otherBalancersOf({ serf }: AskDeps) {
   const self = serf.local().name
   const others = serf.members().filter(({ name, tags }) => name !== self && isBalancer(tags))
@@ -216,7 +242,8 @@ function otherBalancersOf({ serf }: AskDeps) {
     absence: ({ left: 'left', failed: 'silent' } as Record<string, Absence>)[status],
   }))
   const rankOf = ({ absence }: (typeof listed)[number]) => (absence === undefined ? 0 : 1)
-  // One that lives is always named, so that the metrics do not look complete without it.
+  // List live load balancers even beyond the limit, marked as `too-many`, so that the metrics don't
+  // appear to be complete without them.
   return listed
     .sort((a, b) => rankOf(a) - rankOf(b))
     .flatMap((balancer, index) => {
@@ -225,7 +252,10 @@ function otherBalancersOf({ serf }: AskDeps) {
     })
 }
 
-/** Asks one balancer. Returns its validated response, or the reason why there is none. Never throws. */
+/**
+ * Queries one load balancer, and returns its validated counts or the reason why they are unavailable.
+ * Never throws.
+ */
 async function askBalancer(
   { peers }: AskDeps,
   name: string,
@@ -247,7 +277,7 @@ function isBusy(counts: Counts | Absence | undefined): boolean {
   )
 }
 
-/** Returns the rates of a series' last sample, and its recent response times. */
+/** Builds a tally from the rates in a series' last sample, and from its recent response times. */
 function ratesOf(
   series: Series | undefined,
   nowMs: number,
@@ -255,7 +285,8 @@ function ratesOf(
 ): Tally {
   const { requests, failed, waiting, responseMs } = series?.metrics ?? NO_TRAFFIC
   const ms = meanMs ?? responseMs
-  const timed = ms === undefined ? 0 : requests || 1 // a slow server has a mean, although it may have no request now
+  // A slow server has a mean response time even if it currently gets no requests.
+  const timed = ms === undefined ? 0 : requests || 1
   const timedMs = timed * (ms ?? 0)
   return {
     ...emptyTally(),

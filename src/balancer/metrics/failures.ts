@@ -1,16 +1,16 @@
 /**
- * Groups failed requests that are alike. Visitors can send any path, so all sizes and counts have
- * limits.
+ * Groups similar failed requests. All sizes and counts are limited, because clients can request any
+ * path.
  */
 import * as z from 'zod'
 import { ipToBytes, unmappedIp } from '../../base/tools/index.ts'
 import type { AccessRecord } from '../haproxy/index.ts'
 import { FAILURE_CODES, type FailureCode } from './sentences.ts'
 
-/** Failed requests of one pool that are alike. */
+/** A group of similar failed requests in one pool. */
 export interface RequestFailure {
   readonly code: FailureCode
-  /** The HTTP status. Undefined if the client has received no status. */
+  /** The HTTP status, or undefined if the client didn't receive one. */
   readonly status?: number | undefined
   readonly method: string
   readonly path: string
@@ -21,22 +21,24 @@ export interface RequestFailure {
 }
 
 /**
- * A client that disconnects after waiting this long counts as having given up. A client that disconnects
- * sooner has, for example, clicked on another link.
+ * A client that disconnects after waiting at least this long is considered to have given up. An earlier
+ * disconnect usually has another cause, such as the user clicking another link.
  */
 const GAVE_UP_MS_MIN = 1_000
 const PATH_LENGTH_MAX = 80
 const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS']
-/** The wildcard that replaces a segment of a path, or a method or path that is too rare to be listed. */
+/**
+ * The wildcard that replaces a path segment, or a method or path that is too rare to list separately.
+ */
 export const ANY = '*'
 /**
  * Matches a path segment that may be an ID or a secret: a number, a long word with a digit, a very long
- * word, or a mail address.
+ * word, or an email address.
  */
 const ID_OR_SECRET = /^\d+$|^(?=.*\d).{12,}$|^[^.-]{24,}|@|%40/
 const ODD_CHARACTERS = /[^\w/.%~:,=+*-]/g
 
-/** Maps HAProxy's termination state to the code of a failure. */
+/** Maps HAProxy's termination states to failure codes. */
 const CODES: Readonly<Record<string, FailureCode>> = {
   '--': 'server-error',
   SC: 'no-connection',
@@ -49,9 +51,9 @@ const CODES: Readonly<Record<string, FailureCode>> = {
 }
 
 /**
- * The gRPC statuses that mean a fault of the server, as 5xx does: UNKNOWN, INTERNAL, UNAVAILABLE and
- * DATA_LOSS. Unlike OpenTelemetry, Muster leaves out UNIMPLEMENTED and DEADLINE_EXCEEDED. A client can
- * cause those two, because it chooses the method and the deadline.
+ * The gRPC statuses that indicate a server fault, like 5xx in HTTP: UNKNOWN, INTERNAL, UNAVAILABLE and
+ * DATA_LOSS. Unlike OpenTelemetry, Muster excludes UNIMPLEMENTED and DEADLINE_EXCEEDED, because a
+ * client can cause them by its choice of method and deadline.
  */
 export const GRPC_FAULTS = [2, 13, 14, 15]
 
@@ -61,7 +63,7 @@ export const shown = z
   .string()
   .refine(text => text.length <= PATH_LENGTH_MAX && text.search(ODD_CHARACTERS) < 0)
 
-/** Writes a failure as a list of its values, which is a third as long as an object. */
+/** Serializes a failure as an array of its values, which takes a third of the space of an object. */
 export function failureJson({ code, status, method, path, server, count, lastMs }: RequestFailure) {
   return [
     code,
@@ -74,7 +76,7 @@ export function failureJson({ code, status, method, path, server, count, lastMs 
   ]
 }
 
-/** Reads the result of `failureJson`. */
+/** Parses the output of `failureJson`. */
 export const FailureJson = z
   .tuple([
     z.enum(FAILURE_CODES),
@@ -97,40 +99,58 @@ export const FailureJson = z
     }),
   )
 
-/** Tells whether the client has given up before any response came. HAProxy logs 400 or no status for that. */
+/**
+ * Returns true if the client gave up waiting before any response arrived. HAProxy logs such a request
+ * with status 400 or without a status.
+ */
 export function isAbandoned({ ending, status, durationMs }: AccessRecord): boolean {
   return /^C[QCH]$/.test(ending) && (status === 400 || status < 0) && durationMs >= GAVE_UP_MS_MIN
 }
 
-/** True if a default limit has refused the request, or has let it wait until its client gave up. */
+/**
+ * Returns true if one of Muster's default limits refused the request, or delayed it until the client
+ * gave up.
+ */
 export function isOverLimit({ isLimited, ending, durationMs }: AccessRecord): boolean {
   return isLimited === true && (ending === 'PR' || durationMs >= GAVE_UP_MS_MIN)
 }
 
-/** True if the client has left before any response came. HAProxy counts a 400 for it, which nobody got. */
+/**
+ * Returns true if the client disconnected before any response arrived, and HAProxy counted a 400 that
+ * was never delivered.
+ */
 export function isUnsent400({ ending, status }: AccessRecord): boolean {
   return /^C[RQCH]$/.test(ending) && status === 400
 }
 
-/** True if the server has closed the connection in the middle of a request or a response, and no 5xx says so. */
+/**
+ * Returns true if the server closed the connection in the middle of a request or response, without the
+ * request being logged as a 5xx.
+ */
 export function isBrokenOff({ ending, status }: AccessRecord): boolean {
   return ending === 'SD' && status !== 101 && status < 500
 }
 
-/** True if the operator's `deny` or `tarpit` has answered with a 5xx. A header that HAProxy cannot rewrite gives `PR` with 500. */
+/**
+ * Returns true if one of the operator's `deny` or `tarpit` rules responded with a 5xx. `PR` with status
+ * 500 doesn't count, because HAProxy also logs that when it fails to rewrite a header.
+ */
 export function isDenied({ ending, status }: AccessRecord): boolean {
   return (ending === 'PT' && status >= 500) || (ending === 'PR' && status > 500)
 }
 
-/** True if a gRPC call has failed by the server's fault. HAProxy counts such a call as a success. */
+/**
+ * Returns true if a gRPC call failed because of a server fault. HAProxy counts such a call as a
+ * success, because its HTTP status is 200.
+ */
 export function isFailedCall({ status, grpcStatus }: AccessRecord): boolean {
   return status === 200 && GRPC_FAULTS.includes(grpcStatus ?? 0)
 }
 
 /**
- * Converts a record of the access log to a `RequestFailure`.
- * @param count the number of real requests that this record represents
- * @returns undefined if the request has not failed
+ * Converts an access log record to a `RequestFailure`.
+ * @param count The number of real requests that this record stands for.
+ * @returns undefined if the request didn't fail.
  */
 export function failureOf(request: AccessRecord, count = 1): RequestFailure | undefined {
   const code = codeOf(request)
@@ -146,20 +166,23 @@ export function failureOf(request: AccessRecord, count = 1): RequestFailure | un
   }
 }
 
-/** Returns a key for the visitor at an address. An IPv6 visitor can have a whole /48 network. */
+/**
+ * Returns a key that identifies the client at an IP address. IPv6 addresses are grouped by /48, because
+ * one client can have a network of that size.
+ */
 export function visitorOf(client: string): string {
   return ipToBytes(unmappedIp(client))?.slice(0, 6).join('.') ?? ''
 }
 
-/** Returns the method and the path without the parts that may be secret. */
+/** Returns a request's method and path, with the parts that may be secret removed. */
 export function shownRequest({ method, path }: AccessRecord): Pick<RequestFailure, 'method' | 'path'> {
   return { method: METHODS.includes(method) ? method : ANY, path: shownPath(path) }
 }
 
 /**
- * Adds up failures that are alike, and sorts them with the most frequent first. If there are more than
- * `countMax` groups, the rare groups get `*` as method and path, and are merged again. So a flood of
- * different paths cannot push a status or a server out of the list.
+ * Merges similar failures, and sorts the groups with the most frequent first. If there are more than
+ * `countMax` groups, the method and path of the rare groups are replaced with `*` and those groups are
+ * merged again. This way, a flood of different paths can't push a status or a server out of the list.
  */
 export function mergeFailures(failures: readonly RequestFailure[], countMax: number): RequestFailure[] {
   const merged = addAlike(failures)
@@ -198,9 +221,9 @@ function codeOf(request: AccessRecord): FailureCode | undefined {
 }
 
 /**
- * Returns the path without its query, and with `*` for each segment that looks like an ID or a secret. A
- * path can contain a token, for example to reset a password. Also, `/orders/17` and `/orders/18` should
- * count as one path.
+ * Returns the path without its query, and with `*` in place of each segment that looks like an ID or a
+ * secret. This hides tokens, such as those in password reset links, and makes `/orders/17` and
+ * `/orders/18` count as the same path.
  */
 function shownPath(path: string): string {
   const [withoutParameters = ''] = path.slice(0, 4 * PATH_LENGTH_MAX).split(/[?#;]/)

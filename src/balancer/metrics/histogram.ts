@@ -1,10 +1,14 @@
 /**
- * Histograms of response times. Unlike medians, histograms can be added up over time and over balancers.
- * Bucket `n` ends at `2^(n/4)` ms, so each time in a bucket is within 9 % of the bucket's middle.
+ * Histograms of response times. Unlike medians, histograms can be summed over time and across load
+ * balancers. Bucket `n` ends at `2^(n/4)` ms, so every time in a bucket is within 9% of the bucket's
+ * midpoint.
  */
 import * as z from 'zod'
 
-/** Maps a bucket to its number of responses. One line of a sampled log counts as several responses. */
+/**
+ * Maps each bucket to its number of responses. If the log was sampled, one log line counts as several
+ * responses.
+ */
 export type Histogram = Map<number, number>
 
 const BUCKETS_PER_DOUBLING = 4
@@ -31,7 +35,10 @@ export function countUpTo(histogram: Histogram, msMax = Number.POSITIVE_INFINITY
   return Math.round(sum)
 }
 
-/** @returns undefined for an empty histogram */
+/**
+ * Estimates the median and the 95th percentile of a histogram. Returns undefined if the histogram is
+ * empty.
+ */
 export function percentilesOf(histogram: Histogram): { medianMs: number; p95Ms: number } | undefined {
   const sorted = [...histogram].sort(([a], [b]) => a - b)
   const all = sorted.reduce((sum, [, count]) => sum + count, 0)
@@ -44,8 +51,8 @@ export function percentilesOf(histogram: Histogram): { medianMs: number; p95Ms: 
 }
 
 /**
- * Serializes a histogram as a list: the number of the first bucket, and then the count of each bucket
- * from the first to the last.
+ * Serializes a histogram as an array: the number of the first bucket, followed by the count of every
+ * bucket from the first to the last.
  */
 export function histogramJson(histogram: Histogram): number[] {
   if (histogram.size === 0) return []
@@ -55,8 +62,8 @@ export function histogramJson(histogram: Histogram): number[] {
 }
 
 /**
- * Parses the result of `histogramJson`. The data of a week has millions of counts, so a single function
- * validates the whole list, instead of a schema for each number.
+ * Parses the output of `histogramJson`. A week of data has millions of counts, so one function
+ * validates the whole array instead of a schema validating each number.
  */
 export const HistogramJson = z
   .custom<number[]>(

@@ -1,7 +1,8 @@
 /**
- * metrics: samples the traffic of a balancer once a second, and keeps one series for each pool and server.
- * Counts come from HAProxy's counters, response times and paths from its access log. It keeps the counts
- * for a week, and exchanges them with other balancers. This module changes nothing, and judges nothing.
+ * Samples a load balancer's traffic once a second, and keeps a time series for each pool and server.
+ * Request counts come from HAProxy's counters, while response times and paths come from its access log.
+ * The counts are stored for a week and exchanged with other load balancers. This module only measures:
+ * it doesn't change anything or make any decisions.
  */
 export { AccessLogReader } from './access-log-reader.ts'
 export { type AllCounts, askForCounts, CountsExchange } from './exchange.ts'

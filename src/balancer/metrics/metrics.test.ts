@@ -48,7 +48,10 @@ const SERVER: ServerCounters = {
   meanMs: 0,
 }
 
-/** @param responses the backend's counters at each question. The last ones stay */
+/**
+ * @param responses The backend's counters for each successive query. The last entry is repeated for all
+ *   later queries.
+ */
 async function start(responses: Partial<BackendTotals>[] = [{ open: 1 }], log?: LoggedRequests) {
   const clock = new VirtualClock()
   const haproxy = {
@@ -83,7 +86,7 @@ async function start(responses: Partial<BackendTotals>[] = [{ open: 1 }], log?: 
   const samples: Sample[] = []
   metrics.onSample(sample => samples.push(sample))
   await metrics.start(new Scope())
-  /** Lets a second pass. @returns the servers of its sample */
+  /** Advances the clock by one second, and returns the servers in that second's sample. */
   const next = async (...servers: Partial<ServerCounters>[]) => {
     haproxy.servers = servers.map(server => ({ ...SERVER, ...server }))
     clock.advance(1_000)

@@ -20,28 +20,39 @@ import { ServerSampler, type ServerSamplerDeps } from './server-sampler.ts'
 export interface MetricsDeps extends PoolSamplerDeps, ServerSamplerDeps {
   readonly log: Log
   readonly balancer: PoolSamplerDeps['balancer'] & Pick<Balancer, 'onReceipt'>
-  /** @throws RuntimeSocketError */
+  /**
+   * Reads the clients that stand out in HAProxy's stick tables.
+   * @throws RuntimeSocketError
+   */
   readonly notableVisitors: () => Promise<NotableVisitors>
 }
 
-/** The shortest pause between two samples. The usual pause is 1 s minus the time that sampling took. */
+/**
+ * The shortest pause between two samples. Normally the pause is 1 s minus the time that sampling took.
+ */
 const PAUSE_MS_MIN = 500
 const VISITORS_SECONDS = 3
-/** A server that gets no traffic, such as one that outlier detection has ejected, keeps its series for this long. */
+/**
+ * How long a server's series is kept while the server gets no traffic, for example because outlier
+ * detection ejected it.
+ */
 const SERIES_KEPT_MS = 600_000
 /** Response times are kept for at most this many servers. */
 const TIMED_SERVERS_MAX = 1_000
 /**
- * The upper bounds of the buckets for Prometheus. They are powers of 2, where a `Histogram` is exact.
+ * The upper bounds of the Prometheus histogram buckets. They are powers of 2, because a `Histogram`
+ * gives exact counts at those values.
  */
 const BOUNDS_MS = [
   ...Array.from({ length: 14 }, (_, index) => 4 * 2 ** index),
   Number.POSITIVE_INFINITY,
 ]
 
-/** Samples the traffic of a balancer once a second, and keeps one series for each pool and server. */
+/**
+ * Samples a load balancer's traffic once a second, and keeps a time series for each pool and server.
+ */
 export class Metrics {
-  /** The series of all pools together. It has only `metrics` and response times. */
+  /** The combined series of all pools. It contains only `metrics` and response times. */
   readonly all = new Series()
   readonly #deps: MetricsDeps
   readonly #samples: Listeners<Sample>
@@ -50,11 +61,14 @@ export class Metrics {
   readonly #serverSampler: ServerSampler
   readonly #lastHour = new LastHour()
   #pools = new Map<string, Series>()
-  /** The series of each server, by `pool address`. `seenAtMs` is the time of the last sample with the server. */
+  /**
+   * The series of each server, keyed by `pool address`. `seenAtMs` is the time of the last sample that
+   * included the server.
+   */
   readonly #servers = new Map<string, { readonly series: Series; seenAtMs: number }>()
   /**
-   * The servers that have just replaced another server at the same address. Their next sample mixes the
-   * requests of the old and the new server, so it is not added to their counts.
+   * The servers that have just replaced another server at the same address. Their next sample mixes
+   * requests to the old and the new server, so it isn't added to their counts.
    */
   readonly #replaced = new Set<string>()
   #backups: readonly BackupServer[] = []
@@ -69,7 +83,7 @@ export class Metrics {
     this.#serverSampler = new ServerSampler(deps)
   }
 
-  /** Reads the counters from which the first sample counts, and starts the loop. Never throws. */
+  /** Reads the baseline counters for the first sample, and starts the sampling loop. Never throws. */
   async start(scope: Scope): Promise<void> {
     scope.defer(this.#deps.balancer.onReceipt(receipt => this.#restartSeries(receipt)))
     await this.#step()
@@ -77,29 +91,33 @@ export class Metrics {
   }
 
   /**
-   * Calls the listener with each sample, after the sample has been added to the series.
-   * @returns a function that removes the listener
+   * Registers a listener that is called with each sample, after the sample has been added to the
+   * series.
+   * @returns A function that removes the listener.
    */
   onSample(listener: (sample: Sample) => void): () => void {
     return this.#samples.add(listener)
   }
 
   /**
-   * Calls the listener for each sample that is missed because HAProxy has not answered.
-   * @returns a function that removes the listener
+   * Registers a listener that is called whenever a sample is missed because HAProxy didn't respond.
+   * @returns A function that removes the listener.
    */
   onMiss(listener: () => void): () => void {
     return this.#misses.add(listener)
   }
 
-  /** Returns a pool's series. It begins at the agent's start, or when the pool was added. `NO_POOL` has one, too. */
+  /**
+   * Returns a pool's series, which begins when the agent started or when the pool was added. There is
+   * also a series for `NO_POOL`.
+   */
   ofPool(pool: string): Series | undefined {
     return this.#pools.get(pool)
   }
 
   /**
-   * Returns a server's series. It begins at the agent's start, or at the server's last start.
-   * @param address `ip:port`
+   * Returns a server's series, which begins when the agent started or when the server last started.
+   * @param address The server's `ip:port`.
    */
   ofServer(pool: string, address: string): Series | undefined {
     return this.#servers.get(`${pool} ${address}`)?.series
@@ -126,8 +144,9 @@ export class Metrics {
   }
 
   /**
-   * Asks HAProxy for the requests that have failed since the last sample.
-   * @param pool default: all. @throws RuntimeSocketError
+   * Asks HAProxy how many requests have failed since the last sample.
+   * @param pool Defaults to all pools.
+   * @throws RuntimeSocketError
    */
   countNewFailures(pool?: string): Promise<number> {
     return this.#poolSampler.countNewFailures(pool)
@@ -153,7 +172,7 @@ export class Metrics {
       this.#addServers(sample)
       this.#samples.notify(sample)
     } catch (failure) {
-      // HAProxy does not answer while it starts again.
+      // A `MusterError` is expected, because HAProxy doesn't respond while it restarts.
       const level = failure instanceof MusterError ? 'debug' : 'error'
       this.#deps.log[level](
         { reason: messageOf(failure) },
@@ -187,7 +206,7 @@ export class Metrics {
     return { atMs, wallMs, spanMs, visitors, ...ofPools, ...ofServers, servers }
   }
 
-  /** Adds a sample to the series of each pool. Drops the series of pools that are gone. */
+  /** Adds a sample to each pool's series, and drops the series of pools that no longer exist. */
   #addPools({ atMs, wallMs, spanMs, pools, noPool, timed = [] }: Sample): void {
     const responses = groupBy(timed, ({ pool }) => pool)
     const before = this.#pools
@@ -212,7 +231,8 @@ export class Metrics {
       const series = this.#servers.get(key)?.series ?? new Series()
       this.#servers.set(key, { series, seenAtMs: atMs })
       series.meanMs = server.meanMs
-      // A new worker knows only a part of the time, so the rates of the sample before stay.
+      // After a reload, the new worker's counters cover only part of the interval, so keep the previous
+      // sample's rates.
       if (!isReloaded) series.metrics = serverMetrics(server, serverSpanMs)
       if (!this.#replaced.has(key))
         series.addCounts(atMs, { ...server, requests: server.responses, failed: failedOn(server) })
@@ -234,8 +254,8 @@ export class Metrics {
   }
 
   /**
-   * Drops the old series of each server that was just added to HAProxy. So a new version is not blamed
-   * for the errors of the previous version.
+   * Drops the old series of each server that was just added to HAProxy, so that a new version isn't
+   * blamed for the errors of the previous version.
    */
   #restartSeries({ changes }: Receipt): void {
     for (const { pool, address, before } of changes) {

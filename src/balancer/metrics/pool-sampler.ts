@@ -31,7 +31,7 @@ type PoolOf = Balancer['poolOfBackend']
 
 const FAILURES_MAX = 32
 
-/** Turns the counters of HAProxy's backends, and its access log, into one sample for each pool. */
+/** Builds one sample per pool from HAProxy's backend counters and access log. */
 export class PoolSampler {
   readonly #deps: PoolSamplerDeps
   readonly #poolOf: PoolOf
@@ -40,7 +40,7 @@ export class PoolSampler {
   #waiting: ReturnType<Balancer['countWaiting']> = new Map()
   #refused = 0
   #hasLog = false
-  /** The rest of each `#corrected` count that belongs to the next sample, by pool and counter. */
+  /** The remainder that `#corrected` carries over to the next sample, keyed by pool and counter. */
   readonly #carried = new Map<string, number>()
 
   constructor(deps: PoolSamplerDeps) {
@@ -49,7 +49,8 @@ export class PoolSampler {
   }
 
   /**
-   * Returns the traffic since the last call. The first call only reads the baseline, and counts nothing.
+   * Returns the traffic since the last call. The first call only establishes the baseline, so its
+   * counts are zero.
    * @throws RuntimeSocketError
    */
   async read(): Promise<
@@ -81,7 +82,7 @@ export class PoolSampler {
           : outcomesWithoutLog(rows)),
       })
     }
-    // The log has the frontend's name where a request has no backend.
+    // For a request that reached no backend, the log shows the frontend's name in place of the pool.
     const isUnrouted = ({ pool, ending }: AccessRecord) =>
       ending === 'SC' && (pool === NO_SITE_POOL || (this.#poolOf(pool) === pool && !pools.has(pool)))
     return {
@@ -94,21 +95,29 @@ export class PoolSampler {
     }
   }
 
-  /** Counts the requests that have failed since the last `read`. @param pool default: all. @throws RuntimeSocketError */
+  /**
+   * Counts the requests that have failed since the last call to `read`.
+   * @param pool Defaults to all pools.
+   * @throws RuntimeSocketError
+   */
   async countNewFailures(pool?: string): Promise<number> {
     const changes = this.#changesOf(await this.#readCounters())
     const isCounted = ({ backend }: Change) => pool === undefined || this.#poolOf(backend) === pool
     return sumOf(changes.filter(isCounted), this.#hasLog ? 'failedAtOnce' : 'failed')
   }
 
-  /** Corrects HAProxy's counters by the log. Only the log tells how long a client has waited, and why a request ended. */
+  /**
+   * Counts a pool's failed, abandoned and limited requests by correcting HAProxy's counters with the
+   * access log. Only the log shows how long a client waited and why a request ended.
+   */
   #outcomesOf(pool: string, rows: readonly Change[], earlyEnds: readonly AccessRecord[]) {
     const count = (isWanted: (request: AccessRecord) => boolean) => earlyEnds.filter(isWanted).length
     const abandoned = count(isAbandoned)
     const failedAtOnce = this.#corrected(`${pool} failed`, {
       counted: sumOf(rows, 'failedAtOnce'),
       doubtful: sumOf(rows, 'denied') - count(({ ending, status }) => ending === 'PR' && status < 500),
-      wrong: Math.max(count(isDenied), sumOf(rows, 'deniedErrors')), // a line can be late, or dropped
+      // Use the counter as well, because log lines can be late or dropped.
+      wrong: Math.max(count(isDenied), sumOf(rows, 'deniedErrors')),
     })
     const clientErrors = this.#corrected(`${pool} 4xx`, {
       counted: sumOf(rows, 'clientErrors'),
@@ -121,8 +130,9 @@ export class PoolSampler {
   }
 
   /**
-   * Subtracts the requests that the log shows as `wrong` from those that HAProxy has `counted`. A line can
-   * come a sample before or after its count. So the `doubtful` requests wait for the next sample.
+   * Returns HAProxy's count (`counted`) minus the requests that the log shows were miscounted
+   * (`wrong`). A log line can arrive one sample before or after its request was counted. Requests that
+   * may still turn out to be miscounted (`doubtful`) are therefore carried over to the next sample.
    */
   #corrected(key: string, counts: Record<'counted' | 'doubtful' | 'wrong', number>): number {
     const rest = (this.#carried.get(key) ?? 0) + counts.counted - counts.wrong
@@ -138,9 +148,9 @@ export class PoolSampler {
   }
 
   /**
-   * Reads the counters of the pools' backends. `unanswered` is a difference of counters that HAProxy's
-   * threads change during the read, so it can be wrong for a moment. Therefore a rise is accepted only
-   * after two more reads, and a fall is ignored.
+   * Reads the counters of the pools' backends. `unanswered` can briefly be wrong, because it is the
+   * difference between counters that HAProxy's threads update during the read. An increase is therefore
+   * accepted only after two more reads, and a decrease is ignored.
    */
   async #readCounters(): Promise<BackendTotals[]> {
     const before = ({ backend }: BackendTotals) => this.#last?.get(backend)?.unanswered ?? 0
@@ -159,12 +169,13 @@ function changeSince(before: BackendTotals | undefined, now: BackendTotals) {
     Math.max(0, now[name] - (before?.[name] ?? 0))
   const brokenOff = Math.min(since('responseErrors'), since('serverAborts'))
   const [errors, clientAborts] = [since('errors'), since('clientAborts')]
-  // A connection that the server resets before its response counts on both sides.
+  // `failed` is the larger of `failedAtOnce` and `brokenOff` rather than their sum, because a
+  // connection that the server resets before responding is included in both.
   const failedAtOnce = errors + Math.max(0, since('unanswered') - clientAborts)
   const failed = Math.max(failedAtOnce, brokenOff)
   return {
     failed,
-    /** The part of `failed` that got a 5xx or no response. */
+    /** The requests in `failed` that got a 5xx or no response at all. */
     failedAtOnce,
     ...now,
     requests: since('requests'),
@@ -172,7 +183,7 @@ function changeSince(before: BackendTotals | undefined, now: BackendTotals) {
     errors,
     clientErrors: since('clientErrors'),
     denied: since('denied'),
-    // HAProxy does not count denials by their status.
+    // This is an estimate, because HAProxy doesn't count denied requests by status.
     deniedErrors: Math.min(errors, Math.max(0, since('denied') - since('clientErrors'))),
     clientAborts,
     hasEarlyEnds:
@@ -193,12 +204,15 @@ function sumOfBackends(rows: readonly Change[]) {
     open: sumOf(rows, 'open'),
     openInOldWorkers: sumOf(rows, 'openInOldWorkers'),
     queued: sumOf(rows, 'queued'),
-    ready: Math.max(...rows.map(({ servers }) => servers)), // all backends have the same servers
+    ready: Math.max(...rows.map(({ servers }) => servers)), // All of a pool's backends have the same servers.
     meanMs: totalMs / Math.max(1, requests),
   }
 }
 
-/** Estimates the outcomes from the counters alone. Clients have given up if they leave a pool that answers nobody. */
+/**
+ * Estimates the outcomes of requests from the counters alone, for when there is no access log. Clients
+ * that disconnect count as having given up only if the pool sent no responses at all.
+ */
 function outcomesWithoutLog(rows: readonly Change[]) {
   const clientAborts = sumOf(rows, 'clientAborts')
   const abandoned = sumOf(rows, 'responses') > 0 ? 0 : clientAborts
@@ -208,7 +222,9 @@ function outcomesWithoutLog(rows: readonly Change[]) {
 }
 
 function noPoolOf(unrouted: readonly AccessRecord[], refused: number, wallMs: number): PoolSample {
-  // Scanners ask each public address for names that nobody has here. That is the client's error, whatever the status.
+  // Only requests for a domain that this site is supposed to serve count as failed. Scanners ask every
+  // public address for unrelated domains, and those requests count as client errors regardless of their
+  // status.
   const failed = unrouted.filter(({ status, pool }) => status >= 500 && pool === NO_SITE_POOL)
   const newest = failed.slice(-SAMPLE_LINES_MAX)
   const failures = newest.flatMap((request): RequestFailure | [] => {
@@ -232,7 +248,7 @@ function noPoolOf(unrouted: readonly AccessRecord[], refused: number, wallMs: nu
   }
 }
 
-/** Groups the failed requests of the log by their pool. */
+/** Returns a function that looks up a pool's failed requests from the log, merged into groups. */
 function failuresIn({ earlyEnds, errors }: LoggedRequests, poolOf: PoolOf) {
   const weighted = [
     ...earlyEnds.map(request => ({ request, weight: 1 })),
@@ -252,7 +268,7 @@ function failuresIn({ earlyEnds, errors }: LoggedRequests, poolOf: PoolOf) {
     )
 }
 
-/** Counts the failed requests of the log for each pool and visitor. */
+/** Counts the failed requests in the log per pool and per client. */
 function failedByVisitor(logged: LoggedRequests | undefined, poolOf: PoolOf) {
   const pools = new Map<string | undefined, Map<string, number>>()
   const add = (request: AccessRecord, weight: number) => {
@@ -267,8 +283,8 @@ function failedByVisitor(logged: LoggedRequests | undefined, poolOf: PoolOf) {
 }
 
 /**
- * Returns the response times of the logged requests. Failed requests are left out, because otherwise a
- * pool that answers only 503 would look fast.
+ * Returns the response times of the logged requests. Failed requests are excluded, because otherwise a
+ * pool that only responds with 503 would look fast.
  */
 function timedIn({ all }: LoggedRequests, poolOf: PoolOf): TimedResponse[] {
   const answered = all.requests.filter(request => {

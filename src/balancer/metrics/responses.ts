@@ -1,4 +1,7 @@
 import * as z from 'zod'
 
-/** `Counts` in their short form. The exchange checks the fields. */
+/**
+ * The serialized form of `Counts`. The schema accepts any object, because `exchange.ts` validates the
+ * fields.
+ */
 export const PeerCounts = z.looseObject({})

@@ -1,6 +1,6 @@
 /**
- * A rollup is the traffic of one balancer in one time step. Rollups can be summed. They have the same format
- * on disk and between agents.
+ * A rollup summarizes the traffic of one load balancer during one time step. Rollups can be added
+ * together. The same format is used on disk and between agents.
  */
 import * as z from 'zod'
 import { groupBy } from '../../base/tools/index.ts'
@@ -9,19 +9,23 @@ import { addTo, type Histogram, HistogramJson, histogramJson } from './histogram
 import type { PoolSample, Sample, TimedResponse } from './sample.ts'
 import { mergeSlowPaths, type SlowPath, SlowPathJson, slowPathJson } from './slow-paths.ts'
 
-/** The numbers of a tally, in the order in which they are written. Only the first four are stored. */
+/**
+ * The numeric fields of a tally, all set to zero, in the order in which they are serialized. Only the
+ * first four are stored on disk.
+ */
 const NO_NUMBERS = {
   requests: 0,
   failed: 0,
   clientErrors: 0,
-  /** The most requests that have waited at one time. */
+  /** The highest number of requests that were waiting at the same time. */
   waiting: 0,
   /** `timedMs / timed` is HAProxy's mean response time. */
   timed: 0,
   timedMs: 0,
-  /** The length of the period that `times` covers, if it is not that of the rollup. */
+  /** The length of the period that `times` covers, if it differs from the rollup's period. */
   windowMs: 0,
-  // The `Load` of a pool with `scale`. The scaling rule explains it, and calls `lost` requests `failed`.
+  // The remaining fields are the `Load` of a pool that has a `scale` setting. The autoscaler's scaling
+  // rule documents them, and uses the name `failed` for `lost`.
   good: 0,
   lost: 0,
   inFlight: 0,
@@ -34,7 +38,7 @@ const NUMBERS = Object.keys(NO_NUMBERS) as (keyof Numbers)[]
 
 export type Load = Pick<Numbers, 'good' | 'lost' | 'inFlight' | 'excess' | 'queued' | 'tunnels'>
 
-/** The requests of a pool, of several, or of a server. */
+/** The request counts, response times and failures of a pool, a group of pools or a server. */
 export interface Tally extends Numbers {
   readonly times: Histogram
   failures: readonly RequestFailure[]
@@ -44,25 +48,33 @@ export interface Tally extends Numbers {
 export interface Rollup {
   /** The wall clock time of the rollup's first sample. */
   readonly atMs: number
-  /** The time in which requests were counted. Less than the step if the agent did not run all the time. */
+  /**
+   * How long requests were counted. This is less than the step if the agent wasn't running the whole
+   * time.
+   */
   measuredMs: number
-  /** True if some times or failures come from a sample of the access log. */
+  /** True if some of the response times or failures were estimated from a sample of the access log. */
   isSampled: boolean
-  /** Pools without a request are left out. `ALL` has the sum, but only the `failures` that belong to no pool. */
+  /**
+   * The tally of each pool that had requests. The entry `ALL` holds the sum of all pools, but its
+   * `failures` are only those that belong to no pool.
+   */
   readonly pools: Map<string, Tally>
 }
 
-/** The name that stands for all pools together. No pool can have it. */
+/** The name that stands for all pools combined. It is not a valid pool name. */
 export const ALL = ''
 export const POOLS_MAX = 2_000
 export const SERVERS_MAX = 20_000
 const SLOW_PATHS_MAX = 32
-/** For each pool, at most this many kinds of failures, and this many slow paths, are kept in memory. */
+/**
+ * The maximum number of failure groups, and also of slow paths, that are kept in memory for each pool.
+ */
 const FAILURES_MAX = 64
 /**
- * Limits how many kinds of failures a serialized rollup keeps for each pool. The limit is `together`
- * divided by the number of pools, but stays between `min` and `max`. The limit for slow paths is half as
- * high.
+ * Limits how many failure groups a serialized rollup keeps for each pool. The limit is `together`
+ * divided by the number of pools with failures or slow paths, clamped between `min` and `max`. Half as
+ * many slow paths are kept.
  */
 const WRITTEN_FAILURES = { min: 4, max: 24, together: 96 }
 
@@ -82,7 +94,7 @@ const TallyJson = z
     return [pool, tally]
   })
 
-/** Returns a schema that reads the result of `rollupJson`. */
+/** Returns a schema that parses the output of `rollupJson`, and accepts at most `sizeMax` tallies. */
 export const rollupSchema = (sizeMax: number) =>
   z.tuple([count, count, z.boolean(), z.array(TallyJson).max(sizeMax)]).transform(
     ([atMs, measuredMs, isSampled, pools]): Rollup => ({
@@ -95,7 +107,10 @@ export const rollupSchema = (sizeMax: number) =>
 
 export const RollupJson = rollupSchema(POOLS_MAX)
 
-/** Serializes a rollup as arrays. With field names, a week of rollups would not fit into the files. */
+/**
+ * Serializes a rollup as nested arrays. With field names, a week of rollups wouldn't fit into the
+ * files.
+ */
 export function rollupJson(
   { atMs, measuredMs, isSampled, pools }: Rollup,
   sizeMax = POOLS_MAX,
@@ -132,7 +147,7 @@ export function rollupOf({ wallMs, spanMs, isSampled, pools, noPool, timed = [] 
   return { atMs: wallMs, measuredMs: spanMs, isSampled, pools: tallies }
 }
 
-/** @returns undefined if the pool was idle */
+/** Converts a pool's sample to a tally. Returns undefined if the pool was idle. */
 function tallyOf(sample: PoolSample, responses: readonly TimedResponse[]): Tally | undefined {
   const { requests, failed, clientErrors, failures } = sample
   const waiting = sample.waiting + sample.queued
@@ -164,8 +179,8 @@ export function emptyTally(): Tally {
 }
 
 /**
- * Adds a later rollup to `sum`.
- * @param partOf returns the part of a pool's tally that is wanted, if any
+ * Adds a later rollup to `sum` in place.
+ * @param partOf Selects the part of each pool's tally to add. It returns undefined to skip the pool.
  */
 export function addRollup(
   sum: Rollup,
@@ -183,7 +198,7 @@ export function addRollup(
   }
 }
 
-/** Adds up the rollups that several balancers have of the same time. */
+/** Adds up the rollups that several load balancers recorded for the same period. */
 export function sumOfBalancers(rollups: readonly (Rollup | undefined)[]): Map<string, Tally> {
   const sums = new Map<string, Tally>()
   for (const rollup of rollups)
@@ -192,7 +207,7 @@ export function sumOfBalancers(rollups: readonly (Rollup | undefined)[]): Map<st
   return sums
 }
 
-/** Adds a `tally` of the same time to `sum` in place, and returns `sum`. */
+/** Adds `tally` to `sum` in place, and returns `sum`. Both tallies must cover the same period. */
 export function addTally(sum: Tally, tally: Tally): Tally {
   const windowMs = Math.max(sum.windowMs, tally.windowMs)
   for (const name of NUMBERS) sum[name] += tally[name]

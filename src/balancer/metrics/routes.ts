@@ -2,7 +2,10 @@ import * as z from 'zod'
 import { type InternalRoutes, MIB, params } from '../../cluster/api/server.ts'
 
 export const METRICS_ROUTES = {
-  /** Returns the `Counts` of this balancer: in a `range`, or else in the last second and the last 5 minutes. */
+  /**
+   * Returns this load balancer's `Counts` for the given `range`. Without a range, it returns the counts
+   * of the last second and the last 5 minutes.
+   */
   'GET /internal/counts': {
     rights: ['socket', 'cluster'],
     isCommand: false,

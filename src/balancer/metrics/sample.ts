@@ -2,82 +2,121 @@ import { sumOf } from '../../base/tools/index.ts'
 import type { AccessRecord, NotableVisitors } from '../haproxy/index.ts'
 import type { RequestFailure } from './failures.ts'
 
-/** The traffic of this balancer since the last sample. Counts are never negative, also after a reload. */
+/**
+ * This load balancer's traffic since the previous sample. Counts are never negative, even after a
+ * reload.
+ */
 export interface Sample {
-  /** The time by `Clock.nowMs`. */
+  /** The time of the sample, according to `Clock.nowMs`. */
   readonly atMs: number
   readonly wallMs: number
-  /** The time since the last sample: a second, or more if HAProxy has not answered in between. */
+  /**
+   * The time since the previous sample. This is normally a second, but longer if HAProxy didn't respond
+   * in between.
+   */
   readonly spanMs: number
-  /** The sample of each pool, by name. No pool is left out. */
+  /** The sample of each pool, by name. Idle pools are included. */
   readonly pools: ReadonlyMap<string, PoolSample>
-  /** The requests that fit no route, which only the access log shows, and the `refused` connections. */
+  /**
+   * The traffic that belongs to no pool: the `refused` connections, and the requests that matched no
+   * route, which only appear in the access log.
+   */
   readonly noPool: PoolSample
-  /** Connections that HAProxy has closed at once, because it was nearly full and their address had its share. */
+  /**
+   * The connections that HAProxy closed immediately, because it was nearly full and their IP address
+   * had reached its limit.
+   */
   readonly refused: number
   /** The samples of the servers. A server that is missing here was idle, unless `serverSpanMs` is 0. */
   readonly servers: readonly ServerSample[]
   /**
-   * The time span that `servers` covers. It is 0 if the servers were not read for this sample. With more
-   * than 200 servers, they are not read every second.
+   * The time span that `servers` covers, or 0 if the servers weren't read for this sample. If there are
+   * more than 200 servers, they aren't read every second.
    */
   readonly serverSpanMs: number
-  /** True if HAProxy was reloaded. `servers` then lacks the requests of the old worker process. */
+  /**
+   * True if HAProxy was reloaded since the previous sample. In that case, `servers` doesn't include the
+   * requests of the old worker process.
+   */
   readonly isReloaded: boolean
   readonly backups: readonly BackupServer[]
-  /** Requests that have ended before their response was complete. Empty without an access log. */
+  /** The requests that ended before their response was complete. Empty if there is no access log. */
   readonly earlyEnds: readonly AccessRecord[]
-  /** The responses that did not fail, with their times. Undefined without an access log. */
+  /** The responses that didn't fail, with their response times. Undefined if there is no access log. */
   readonly timed: readonly TimedResponse[] | undefined
-  /** True if `timed` and the `failures` of pools come from only a part of the log. */
+  /** True if `timed` and the pools' `failures` are based on only part of the access log. */
   readonly isSampled: boolean
-  /** The visitors that an operator should know about. Set only in every third sample. */
+  /** The clients that an operator should know about. This is set only in every third sample. */
   readonly visitors?: NotableVisitors | undefined
 }
 
-/** The sum of all backends of a pool. In mode tcp, a connection counts as a request. */
+/**
+ * The traffic of a pool, summed over all of its backends. In TCP mode, each connection counts as a
+ * request.
+ */
 export interface PoolSample {
-  /** Requests that have begun. */
+  /** The requests that started during the sample. */
   readonly requests: number
-  /** Responses that a client has got, from a server or from HAProxy, with any status. */
+  /** The responses that clients received, with any status, whether from a server or from HAProxy. */
   readonly responses: number
-  /** Responses with a status 5xx. In mode tcp: connections that no server took. */
+  /** The responses with a 5xx status. In TCP mode, the connections that no server accepted. */
   readonly errors: number
-  /** Responses with a status 4xx that a client has got. */
+  /** The responses with a 4xx status that were delivered to a client. */
   readonly clientErrors: number
-  /** Requests that a rule of the pool has refused, such as its password or its maintenance. No server got them. */
+  /**
+   * The requests that one of the pool's rules refused, such as password protection or maintenance mode.
+   * They never reached a server.
+   */
   readonly denied: number
-  /** The part of `denied` that is in `errors`. */
+  /** The `denied` requests that are also counted in `errors`. */
   readonly deniedErrors: number
-  /** Requests whose client has left before the end of the response. */
+  /** The requests whose client disconnected before the response was complete. */
   readonly clientAborts: number
-  /** Requests that have failed for the visitor: with an error status, no response, or a broken response. */
+  /**
+   * The requests that failed from the client's point of view, because they got an error status, no
+   * response or a broken response.
+   */
   readonly failed: number
-  /** The part of `failed` whose clients have given up. */
+  /** The `failed` requests whose client gave up waiting. */
   readonly abandoned: number
-  /** The part of `failed` that a default limit has kept from the servers. 0 without the access log. */
+  /**
+   * The `failed` requests that one of Muster's default limits kept from reaching a server. Always 0
+   * without an access log.
+   */
   readonly limited: number
-  /** The other failed requests of each visitor, from the access log. Empty without that log. */
+  /**
+   * The number of failed requests per client, excluding `limited` requests. Empty if there is no access
+   * log.
+   */
   readonly failedByVisitor: ReadonlyMap<string, number>
-  /** Status, path and server of failed requests, the most frequent first. They can come a sample late. */
+  /**
+   * The status, path and server of the failed requests, most frequent first. They can arrive one sample
+   * later than the counts.
+   */
   readonly failures: readonly RequestFailure[]
-  /** Requests and tunnels that are open now, also requests that wait. */
+  /** The requests and tunnels that are currently open, including queued requests. */
   readonly open: number
-  /** Requests and tunnels that are open in workers from before a reload. It can be some seconds old. */
+  /**
+   * The requests and tunnels that are still open in HAProxy workers from before a reload. This number
+   * can be a few seconds old.
+   */
   readonly openInOldWorkers: number
-  /** Requests that wait now, because all servers have reached their `maxconn`. */
+  /** The requests that are currently queued because all servers have reached their `maxconn`. */
   readonly queued: number
-  /** Requests that wait now, because the pool has no server. */
+  /** The requests that are currently waiting because the pool has no server. */
   readonly waiting: number
-  /** True if a request has waited because the pool had no server. */
+  /** True if any request had to wait during this sample because the pool had no server. */
   readonly hasWaited: boolean
-  /** Servers that take new requests. */
+  /** The number of servers that accept new requests. */
   readonly ready: number
-  /** The mean time until a response began, over the last 1,024 requests. 0 without a request in this sample. */
+  /**
+   * The mean time until a response started, over the last 1,024 requests. 0 if this sample has no
+   * requests.
+   */
   readonly meanMs: number
 }
 
-/** The name under which `Sample.noPool` is shown. No pool can have it. */
+/** The pool name under which `Sample.noPool` is reported. It is not a valid name for a real pool. */
 export const NO_POOL = ''
 
 export const NO_REQUESTS: PoolSample = {
@@ -102,43 +141,61 @@ export const NO_REQUESTS: PoolSample = {
   meanMs: 0,
 }
 
-/** The traffic of one server: of its address in all backends of its pool. */
+/**
+ * The traffic of one server, summed over all backends of its pool that contain the server's address.
+ */
 export interface ServerSample {
   readonly pool: string
-  /** `ip:port` */
+  /** The server's `ip:port`. */
   readonly address: string
-  /** Requests that HAProxy has sent to the server (`stot`). */
+  /** The requests that HAProxy sent to the server (`stot`). */
   readonly requests: number
-  /** Responses that have begun, with any status (`hrsp_*`). In mode tcp: connections. */
+  /** The responses that started, with any status (`hrsp_*`). In TCP mode, the number of connections. */
   readonly responses: number
-  /** The part of `responses` with a status 5xx. */
+  /** The `responses` that had a 5xx status. */
   readonly errors: number
-  /** Responses that were invalid, broke off or timed out (`eresp`). An early response to an upload is none. */
+  /**
+   * The responses that were invalid, were cut off or timed out (`eresp`). A response that is sent
+   * before an upload has finished doesn't count as broken.
+   */
   readonly broken: number
-  /** Requests that have failed because HAProxy could not connect to the server (`econ`). */
+  /** The requests that failed because HAProxy couldn't connect to the server (`econ`). */
   readonly connectErrors: number
-  /** Requests that HAProxy has tried again (`wretr`). */
+  /** The requests that HAProxy retried (`wretr`). */
   readonly retries: number
-  /** Requests whose client has left after the server got them (`cli_abrt`). */
+  /** The requests whose client disconnected after they had reached the server (`cli_abrt`). */
   readonly clientAborts: number
-  /** How often failed checks or failed connections have marked the server as down (`chkdown`). */
+  /**
+   * How many times the server was marked as down because of failed health checks or connections
+   * (`chkdown`).
+   */
   readonly downs: number
-  /** Requests and tunnels that are open now (`scur`). */
+  /** The requests and tunnels that are currently open (`scur`). */
   readonly open: number
   /**
-   * The part of `open` that is not waiting for a response: tunnels, responses that have begun, and
-   * connections of mode tcp. With more than 500 open sessions, this number can be some seconds old.
+   * The `open` sessions that aren't waiting for a response: tunnels, responses that have already
+   * started, and TCP connections. If more than 500 sessions are open, this number can be a few seconds
+   * old.
    */
   readonly long: number
-  /** The number of tunnels in mode http, such as WebSockets. They are included in `long`. */
+  /** The number of tunnels in HTTP mode, such as WebSockets. They are included in `long`. */
   readonly tunnels: number
-  /** Requests that wait now, and that only this server can take (`qcur`). */
+  /** The currently queued requests that only this server can handle (`qcur`). */
   readonly queued: number
-  /** The mean time until a response began, over the last 1,024 requests, however old they are (`rtime`). */
+  /**
+   * The mean time until a response started, over the last 1,024 requests regardless of their age
+   * (`rtime`).
+   */
   readonly meanMs: number
-  /** The mean time of the responses in this sample, from the access log. Undefined if the log has none. */
+  /**
+   * The mean response time in this sample, according to the access log. Undefined if the log has no
+   * responses from this server.
+   */
   readonly recentMs?: number | undefined
-  /** The servers in HAProxy that have this address, by their names there. */
+  /**
+   * The counts for each HAProxy server that has this address, identified by its backend and server
+   * name.
+   */
   readonly backends: readonly {
     readonly backend: string
     readonly server: string
@@ -147,43 +204,43 @@ export interface ServerSample {
     readonly long: number
     /** Requests that the client is still sending. They are not counted in `long`. */
     readonly uploads: number
-    /** Undefined without a limit. */
+    /** The server's connection limit, or undefined if it has none. */
     readonly maxconn: number | undefined
-    /** The server is up, but its last health check has timed out. */
+    /** True if the server is still up, but its last health check timed out. */
     readonly isCheckLate?: boolean
   }[]
 }
 
-/** A server that HAProxy uses only while its pool has no other one. */
+/** A server that HAProxy uses only while no other server in its pool is up. */
 export interface BackupServer {
   readonly pool: string
   readonly name: string
   readonly address: string | undefined
   readonly isUp: boolean
-  /** The requests that it has answered in `serverSpanMs`. */
+  /** The number of requests that the server responded to during `serverSpanMs`. */
   readonly requests: number
 }
 
-/** A response from the access log, with its time. It represents `weight` real responses. */
+/** A response from the access log, with its response time. It stands for `weight` real responses. */
 export interface TimedResponse {
   readonly pool: string
   /** The server's `ip:port`. */
   readonly address: string | undefined
   readonly ms: number
   readonly bucket: number
-  /** The method and the path. Only for a slow response. */
+  /** The request's method and path. Set only if the response was slow. */
   readonly slow?: Pick<RequestFailure, 'method' | 'path'> | undefined
   readonly weight: number
 }
 
-/** Returns the requests per second of all pools together. */
+/** Returns the requests per second of all pools combined. */
 export function rateOf({ pools, spanMs }: Pick<Sample, 'pools' | 'spanMs'>): number {
   return perSecond(sumOf([...pools.values()], 'requests'), spanMs)
 }
 
 /**
- * Converts a count to a rate per second, rounded to tenths. A span below one second counts as a full
- * second, so that 1 request is not shown as 1.1.
+ * Converts a count to a rate per second, rounded to one decimal place. A span shorter than one second
+ * counts as a full second, so that a single request isn't shown as 1.1.
  */
 export function perSecond(count: number, spanMs: number): number {
   return Math.round((count / Math.max(1, spanMs / 1_000)) * 10) / 10

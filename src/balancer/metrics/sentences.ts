@@ -1,4 +1,4 @@
-/** Says in a few words why a request has failed, and why the counts of a balancer are missing. */
+/** Short explanations of why a request failed, and of why a load balancer's counts are missing. */
 
 const FAILURES = {
   'server-error': 'the server answered with an error',
@@ -34,7 +34,7 @@ const ABSENCES = {
   unmeasured: 'has no metrics from its HAProxy',
 } as const
 
-/** The reason why the traffic of a balancer is not in the metrics. */
+/** The reason why a load balancer's traffic is missing from the metrics. */
 export type Absence = keyof typeof ABSENCES
 
 export function absenceText(absence: Absence): string {

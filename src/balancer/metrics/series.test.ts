@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { bucketOf, countUpTo, percentilesOf } from './histogram.ts'
 import { Series } from './series.ts'
 
-/** @param responsesAt the times of the responses in a second */
+/** @param responsesAt Returns the response times in the given second, in milliseconds. */
 function timesAfter(seconds: number, responsesAt: (second: number) => number[]) {
   const series = new Series()
   for (let second = 1; second <= seconds; second++) {

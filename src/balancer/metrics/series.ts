@@ -7,14 +7,14 @@ import type { TimedResponse } from './sample.ts'
 /** The minimum number of requests from which a failure rate is computed. */
 export const RECENT_REQUESTS_MIN = 20
 /**
- * The minimum number of responses for percentiles. With fewer responses, the 95th percentile would be just
- * the slowest response or two.
+ * The minimum number of responses from which percentiles are computed. With fewer, the 95th percentile
+ * would reflect only the slowest one or two responses.
  */
 const RECENT_RESPONSES_MIN = 50
 const RECENT_MS = { min: 10_000, max: 3_600_000 }
 /**
- * The limit of status and code pairs in `Series.failures`. A server can answer with any status, and each
- * pair becomes a time series in Prometheus.
+ * The maximum number of distinct status and code pairs in `Series.failures`. The limit is needed
+ * because a server can respond with any status, and each pair becomes a time series in Prometheus.
  */
 const FAILURE_KINDS_MAX = 30
 
@@ -23,20 +23,23 @@ export const NO_TRAFFIC: TrafficMetrics = { requests: 0, failed: 0, waiting: 0 }
 interface Counts {
   readonly requests: number
   readonly failed: number
-  /** Responses with a status 5xx. */
+  /** The responses with a 5xx status. */
   readonly errors: number
-  /** Responses with a status 4xx. Set only for a pool. */
+  /** The responses with a 4xx status. Set only for a pool. */
   readonly clientErrors?: number
   /** `connectErrors` and `broken` are set only for a server, not for a pool. */
   readonly connectErrors?: number
   readonly broken?: number
 }
 
-/** The traffic of a server, of a pool, or of all pools: its last sample, its last seconds, and its totals. */
+/**
+ * The traffic of a server, a pool or all pools. It holds the rates of the last sample, the recent
+ * requests, and running totals.
+ */
 export class Series {
   /** The rates of the last sample. */
   metrics = NO_TRAFFIC
-  /** The server's mean response time, as HAProxy reports it. The value can be old. */
+  /** The server's mean response time, as reported by HAProxy. It can be based on old requests. */
   meanMs = 0
   /** The counts since the series began. */
   readonly totals = {
@@ -100,8 +103,8 @@ export class Series {
   }
 
   /**
-   * Counts the requests of the last 10 s. If there are fewer than 20, it looks further back, up to an
-   * hour.
+   * Counts the requests of the last 10 s. If there were fewer than 20, older requests from up to an
+   * hour ago are included.
    */
   recentRequests(nowMs: number): { requests: number; failed: number } {
     const counts = recentOf(this.#counts, RECENT_REQUESTS_MIN, nowMs)
@@ -109,8 +112,9 @@ export class Series {
   }
 
   /**
-   * Returns the response times of the last 10 s. If there are fewer than 50, it looks further back.
-   * @returns undefined if there was no response in the last hour
+   * Returns the response times of the last 10 s. If there were fewer than 50 responses, older ones are
+   * included.
+   * @returns undefined if there was no response in the last hour.
    */
   recentTimes(nowMs: number): { times: Histogram; windowMs: number } | undefined {
     const responses = recentOf(this.#responses, RECENT_RESPONSES_MIN, nowMs)

@@ -3,7 +3,7 @@ import type { AccessRecord, Balancer, LongSessions, ServerCounters } from '../ha
 import { isBrokenOff } from './failures.ts'
 import type { BackupServer, Sample, ServerSample } from './sample.ts'
 
-/** The counters of the servers in one worker of HAProxy, by `backend/server`. */
+/** The server counters of one HAProxy worker, keyed by `backend/server`. */
 interface WorkerCounters {
   readonly pid: number | undefined
   readonly rows: Map<string, ServerCounters>
@@ -12,7 +12,7 @@ interface WorkerCounters {
 /** The functions that query HAProxy. Each can throw a `RuntimeSocketError`. */
 export interface ServerSamplerDeps {
   readonly balancer: Pick<Balancer, 'poolOfBackend'>
-  /** Returns the counters of the servers. It may leave out free slots that are as they were `before`. */
+  /** Returns the server counters. It may omit free slots that haven't changed since `before`. */
   readonly serverCounters: (before: WorkerCounters | undefined) => Promise<{
     readonly pid: number | undefined
     readonly servers: readonly ServerCounters[]
@@ -22,7 +22,8 @@ export interface ServerSamplerDeps {
 }
 
 /**
- * The fields of `ServerCounters` that only grow. The other fields are gauges: they show current values.
+ * The fields of `ServerCounters` that only increase. The other fields are gauges, which show current
+ * values.
  */
 const COUNTERS = [
   'requests',
@@ -36,15 +37,22 @@ const COUNTERS = [
   'downs',
 ] as const
 /**
- * The read budget, in servers per second: 400 servers are read every 2 s, for example. The statistics of
- * 5,000 servers have 4 MB, and reading them delays changes in HAProxy.
+ * Limits how often the servers' statistics are read, in servers per second. For example, 400 servers
+ * are read every 2 s. The limit is needed because the statistics of 5,000 servers take up 4 MB, and
+ * reading them delays changes to HAProxy.
  */
 const SERVERS_PER_SECOND = 200
-/** While no pool has traffic, the servers are read only once in this many seconds. */
+/** The minimum interval between two reads of the servers' statistics while no pool has traffic. */
 const IDLE_SECONDS = 5
-/** The read budget without traffic, in slots per second. Fifty applications have about 1,700. */
+/**
+ * Limits how often the statistics are read while there is no traffic, in slots per second. Fifty
+ * applications have about 1,700 slots.
+ */
 const IDLE_SLOTS_PER_SECOND = 50
-/** The budget for listing sessions, per second. With 1,000 open sessions, they are listed every 2 s. */
+/**
+ * Limits how often the sessions are listed, in sessions per second. For example, 1,000 open sessions
+ * are listed every 2 s.
+ */
 const SESSIONS_PER_SECOND = 500
 /** The name of the placeholder server at which requests wait while a pool has no real server. */
 const QUEUE = 'muster_queue'
@@ -52,24 +60,27 @@ const QUEUE = 'muster_queue'
 type OfServers = Pick<Sample, 'servers' | 'serverSpanMs' | 'isReloaded' | 'backups'>
 type Change = ServerCounters & { readonly pool: string }
 
-/** Turns the counters of HAProxy's servers into one sample for each address of a pool. */
+/** Builds one sample for each address in each pool from HAProxy's server counters. */
 export class ServerSampler {
   readonly #deps: ServerSamplerDeps
   #last: WorkerCounters | undefined
   #readAtMs = Number.NEGATIVE_INFINITY
   #serverCount = 0
   #backups: readonly BackupServer[] = []
-  /** The time up to which earlier samples have reported the traffic of the servers. */
+  /** The time up to which earlier samples have reported the servers' traffic. */
   #toldUntilMs: number | undefined
   #hasUntoldTraffic = false
   /**
-   * The responses that have broken off since the last read, and the timeouts that only the access log has.
-   * By `pool address`. Undefined without that log.
+   * Counts the responses that were cut off since the last read, plus the timeouts that appear only in
+   * the access log. Keyed by `pool address`. Undefined if there is no access log.
    */
   #brokenInLog: Map<string, number> | undefined
   #long: ReadonlyMap<string, LongSessions> = new Map()
   #listedAtMs = Number.NEGATIVE_INFINITY
-  /** True if the last list of sessions is out of date: a session has begun, got a response or ended. */
+  /**
+   * True if the last session list is out of date, because a session has since started, received a
+   * response or ended.
+   */
   #isListOutdated = true
 
   constructor(deps: ServerSamplerDeps) {
@@ -77,10 +88,10 @@ export class ServerSampler {
   }
 
   /**
-   * Returns the traffic of the servers. Call this each second: it queries HAProxy only when a read is
+   * Returns the servers' traffic. Call it once a second, and it queries HAProxy only when a read is
    * due. The first call counts no traffic.
-   * @param hasTraffic true if any pool has had requests since the last call
-   * @param earlyEnds undefined without an access log
+   * @param hasTraffic True if any pool had requests since the last call.
+   * @param earlyEnds The logged requests that ended early, or undefined if there is no access log.
    */
   async read(
     nowMs: number,
@@ -119,7 +130,8 @@ export class ServerSampler {
     const changes = all.flatMap(row => {
       const pool = this.#deps.balancer.poolOfBackend(row.backend)
       const earlier = rows.get(nameOf(row))
-      // The row of a free slot is kept for long. Only its copy lets go of HAProxy's whole response.
+      // Clone the row of a free slot, because it is kept for a long time and its substrings would
+      // otherwise keep HAProxy's whole response in memory.
       rows.set(nameOf(row), isInMaintenance(row) ? structuredClone(row) : row)
       const change = changeSince(earlier, row)
       this.#isListOutdated ||= change.requests + change.responses > 0 || row.open !== earlier?.open
@@ -144,7 +156,8 @@ export class ServerSampler {
     const isDue = isReloaded || seconds * SESSIONS_PER_SECOND >= sumOf(rows, 'open')
     if (!isAnyOpen || !isDue || !this.#isListOutdated) return
     this.#listedAtMs = nowMs
-    // With too many sessions the list fails. The counters are needed all the more then.
+    // Listing fails if there are too many sessions. Ignore the error, because that is when the counters
+    // are needed most.
     const long = await this.#deps.longSessions().catch(ignoreHaproxyError)
     this.#long = long ?? this.#long
     this.#isListOutdated = long === undefined
@@ -159,7 +172,8 @@ export class ServerSampler {
         : { tunnels: 0, long: row.open }
     })
     const { serverAborts, ...counters } = countersOf(name => sumOf(rows, name))
-    // The counters take an early response for one that broke off. So the log decides about all of these.
+    // HAProxy's counters mistake an early response to an upload for a response that was cut off. If
+    // there is an access log, use its count of cut-off responses instead.
     const counted = Math.min(counters.broken, serverAborts)
     const logged = this.#brokenInLog ? (this.#brokenInLog.get(`${pool} ${address}`) ?? 0) : counted
     return {
@@ -193,7 +207,8 @@ export class ServerSampler {
 function changeSince(earlier: ServerCounters | undefined, row: ServerCounters): ServerCounters {
   const isNew = earlier === undefined || earlier.requests > row.requests
   if (isNew) return row
-  // A slot keeps its counters when it gets another address. The new server is not blamed for the last errors of the old one.
+  // A slot keeps its counters when it gets a new address. Discard this interval's counts in that case,
+  // so that the new server isn't blamed for the old server's last errors.
   const isMixed = earlier.address !== row.address && !(isInMaintenance(earlier) && earlier.open === 0)
   return { ...row, ...countersOf(name => (isMixed ? 0 : Math.max(0, row[name] - earlier[name]))) }
 }
@@ -208,8 +223,8 @@ function backupsIn(changes: readonly Change[]): BackupServer[] {
 }
 
 /**
- * True if a server slot in HAProxy is unused: in maintenance, and without traffic. The address does not
- * show this, because a free slot keeps the address of its last server.
+ * Returns true if a slot is unused, meaning that it is in maintenance and has no traffic. The address
+ * doesn't show this, because a free slot keeps the address of its last server.
  */
 function isFree(change: ServerCounters): boolean {
   return isInMaintenance(change) && change.open === 0 && COUNTERS.every(name => change[name] === 0)
@@ -239,7 +254,8 @@ function nameOf({ backend, server }: ServerCounters): string {
 }
 
 /**
- * Swallows an error of HAProxy. A sample of the pools is still useful without the data of the servers.
+ * Ignores an error from HAProxy, because the pool samples are still useful without the server data.
+ * Other errors are rethrown.
  */
 function ignoreHaproxyError(failure: unknown): undefined {
   if (!(failure instanceof MusterError)) throw failure

@@ -1,6 +1,6 @@
 /**
- * Groups slow requests by method and path. Visitors can send any path, so all sizes and counts have
- * limits.
+ * Groups slow requests by method and path. All sizes and counts are limited, because clients can
+ * request any path.
  */
 import { groupBy, sumOf } from '../../base/tools/index.ts'
 import * as z from 'zod'
@@ -22,12 +22,12 @@ export interface SlowPath {
  */
 export const SLOW_MS = 250
 
-/** Writes a slow path as a list of its values. */
+/** Serializes a slow path as an array of its values. */
 export function slowPathJson({ method, path, count, totalMs, maxMs }: SlowPath) {
   return [method, path, ...[count, totalMs, maxMs].map(Math.floor)]
 }
 
-/** Reads the result of `slowPathJson`. */
+/** Parses the output of `slowPathJson`. */
 export const SlowPathJson = z
   .tuple([shown, shown, whole, whole, whole])
   .transform(

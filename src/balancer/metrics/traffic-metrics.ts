@@ -1,11 +1,11 @@
-/** Turns the counts of samples into the rates that people see. */
+/** Converts the counts in samples into the rates that are shown to operators. */
 import type { TrafficMetrics, TrafficHistory } from '../../cluster/api/index.ts'
 import { sumOf } from '../../base/tools/index.ts'
 import { type PoolSample, perSecond, type ServerSample } from './sample.ts'
 
 /**
- * The lowest rate of requests per second at which the mean response time is shown. HAProxy's mean covers
- * the last 1,024 requests, so at a lower rate it is minutes old.
+ * The lowest request rate, per second, at which the mean response time is shown. HAProxy's mean covers
+ * the last 1,024 requests, so at a lower rate it would be minutes out of date.
  */
 const RESPONSE_RATE_MIN = 10
 const SECONDS_KEPT = 600
@@ -14,7 +14,8 @@ const TENS_KEPT = 360
 
 export function poolMetrics(pool: PoolSample, spanMs: number): TrafficMetrics {
   const { requests, failed, waiting, queued, responses, meanMs } = pool
-  // While requests wait for the first server, or hang, HAProxy's mean is old.
+  // Omit the response time while requests are hanging or waiting for the first server, because
+  // HAProxy's mean is then out of date.
   const responseMs = waiting > 0 || responses === 0 ? undefined : meanMs
   return sumMetrics([{ requests, failed, responseMs }], spanMs, waiting + queued)
 }
@@ -28,7 +29,10 @@ export function failedOn({ errors, connectErrors, broken }: ServerSample): numbe
   return errors + connectErrors + broken
 }
 
-/** Adds up counts, and converts them to rates per second. @param parts the counts during `spanMs` */
+/**
+ * Adds up counts, and converts them to rates per second.
+ * @param parts The counts that were measured during `spanMs`.
+ */
 export function sumMetrics(
   parts: readonly Omit<TrafficMetrics, 'waiting'>[],
   spanMs: number,
@@ -42,7 +46,7 @@ export function sumMetrics(
   return { requests, failed: perSecond(sumOf(parts, 'failed'), spanMs), waiting, responseMs }
 }
 
-/** Keeps the metrics of all pools together for an hour. */
+/** Keeps the last hour of the combined metrics of all pools. */
 export class LastHour {
   readonly history = {
     seconds: [] as TrafficHistory['seconds'][number][],
@@ -50,7 +54,10 @@ export class LastHour {
   }
   #count = 0
 
-  /** Call this each second. @param atMs wall clock time */
+  /**
+   * Adds the metrics of one second. Call it once a second.
+   * @param atMs The wall clock time.
+   */
   add(atMs: number, total: TrafficMetrics): void {
     const { seconds, hour } = this.history
     if (seconds.push({ atMs, ...total }) > SECONDS_KEPT) seconds.shift()

@@ -1,4 +1,7 @@
-/** Keeps a week of this balancer's traffic on disk. docs/decisions/0039 has the reasons. */
+/**
+ * Stores a week of this load balancer's traffic metrics on disk. See docs/decisions/0039 for the
+ * reasoning.
+ */
 import { join } from 'node:path'
 import * as z from 'zod'
 import type { Range } from '../../cluster/api/index.ts'
@@ -29,36 +32,48 @@ export const STEPS = {
   '7d': { rangeMs: 168 * HOUR_MS, stepMs: 30 * MINUTE_MS },
 } as const satisfies Record<Range, object>
 
-/** The ranges that are saved, each in its own files. The first has the finest steps. */
+/** The ranges that are saved to disk, each in separate files. The first range has the finest steps. */
 const KEPT_RANGES = ['1h', '24h', '7d'] as const
-/** The size limit of each of the six files: enough for about 150 busy pools. With more, the oldest metrics go early. */
+/**
+ * The size limit of each of the six files, which is enough for about 150 busy pools. With more pools,
+ * the oldest metrics are dropped early.
+ */
 const FILE_BYTES_MAX = 8 * 2 ** 20
 const ROLLUPS_MAX = 400
-/** The length of the recent counts. They begin with a whole step, so they can be up to 10 s shorter. */
+/**
+ * The period that the recent counts cover. They start at a step boundary, so the actual period can be
+ * up to 10 s shorter.
+ */
 export const RECENT_MS = 5 * MINUTE_MS
 
-/** The counts of one balancer for one question. */
+/** One load balancer's response to a query for traffic counts. */
 export const Counts = z.object({
-  /** The time of the response, by that balancer's clock. */
+  /** The time of the response, according to the responding load balancer's clock. */
   untilMs: count,
   /**
-   * The time of the balancer's oldest metrics. The time before it is not a gap, because the balancer may
-   * be new.
+   * The time of the load balancer's oldest metrics. The period before this time isn't treated as a gap,
+   * because the load balancer may be new.
    */
   sinceMs: count.optional(),
-  /** One rollup for each step, with only the pool of the question, and without failures. */
+  /** One rollup per step. The rollups contain only the queried pool, and no failures. */
   steps: z.array(RollupJson).max(ROLLUPS_MAX),
-  /** The whole range. Without a range in the question, it is the last 5 minutes, and has no paths. */
+  /**
+   * The totals for the whole range. If the query has no range, they cover the last 5 minutes and
+   * contain no paths.
+   */
   whole: RollupJson,
-  /** The rates of the last second. Only without a range, and while HAProxy answers. */
+  /** The rates of the last second. Present only if the query has no range and HAProxy is responding. */
   second: RollupJson.optional(),
-  /** The same for each server, by its id. Only on request. */
+  /**
+   * The rates of the last second for each server, keyed by server ID. Present only if the query asks
+   * for servers.
+   */
   servers: rollupSchema(SERVERS_MAX).optional(),
   lacks: z.array(z.enum(['log-off', 'log-unknown', 'unsaved'])).max(3),
 })
 export type Counts = z.output<typeof Counts>
 
-/** Writes counts so that the schema `Counts` can read them. */
+/** Serializes counts into the form that the `Counts` schema parses. */
 export function countsJson({ steps, whole, second, servers, ...rest }: Counts) {
   return {
     ...rest,
@@ -71,28 +86,31 @@ export function countsJson({ steps, whole, second, servers, ...rest }: Counts) {
 
 export interface MetricQuery {
   readonly range: Range
-  /** The pool to report on. Default: all pools together. */
+  /** The pool to report on. Defaults to all pools combined. */
   readonly pool?: string | undefined
 }
 
 interface Tier {
   readonly stepMs: number
   readonly files: LineFiles
-  /** The rollup of the present step, which is not on disk yet. */
+  /** The rollup of the current step, which hasn't been written to disk yet. */
   open: Rollup | undefined
 }
 
 /**
- * Stores this balancer's traffic on disk, in three resolutions. A killed agent loses only its last 10 s,
- * because unfinished coarser steps are rebuilt from the finest steps.
+ * Stores this load balancer's traffic metrics on disk at three resolutions. If the agent is killed,
+ * only the last 10 s are lost, because the unfinished coarser steps are rebuilt from the finest steps.
  */
 export class TrafficStore implements AsyncDisposable {
   readonly #deps: { readonly clock: Clock; readonly log: Log }
   readonly #tiers: readonly Tier[]
   #isUnsaved = false
-  /** The finest steps of the last 5 minutes, by their starts. */
+  /** The finest steps of the last 5 minutes, keyed by their start time. */
   readonly #recentSteps = new Map<number, Rollup>()
-  /** The sum of `#recentSteps`. It is added up anew once in each step, which saves 29 of 30 additions. */
+  /**
+   * The sum of `#recentSteps`. It is recomputed only once per step, which saves 29 of every 30
+   * additions.
+   */
   #recent = emptyRollup(0)
 
   constructor(directory: string, deps: { readonly clock: Clock; readonly log: Log }) {
@@ -115,7 +133,8 @@ export class TrafficStore implements AsyncDisposable {
   async load(): Promise<void> {
     const [finest, ...longer] = this.#tiers as [Tier, ...Tier[]]
     const lastLines: string[] = []
-    const linesMax = STEPS['7d'].stepMs / finest.stepMs + 100 // each stop adds a line
+    // Allow for extra lines, because each stop of the agent writes one.
+    const linesMax = STEPS['7d'].stepMs / finest.stepMs + 100
     await this.#read(finest, line => lastLines.push(line) > linesMax && lastLines.shift())
     const rollups = lastLines.flatMap(line => rollupIn(line) ?? [])
     for (const rollup of rollups) this.#addRecent(rollup)
@@ -129,7 +148,7 @@ export class TrafficStore implements AsyncDisposable {
     }
   }
 
-  /** @param rollup one sample */
+  /** Adds the rollup of one sample to every resolution. */
   add(rollup: Rollup): void {
     for (const tier of this.#tiers) this.#addTo(tier, rollup)
     this.#addRecent(rollup)
@@ -161,7 +180,8 @@ export class TrafficStore implements AsyncDisposable {
         name === pool ? withoutPaths(tally) : undefined,
       )
     }
-    const open = tier.open && lineOf(tier.open) // now, because it may be written while the files are read
+    // Serialize the open step now, because it may be written to disk while the files are being read.
+    const open = tier.open && lineOf(tier.open)
     await this.#read(tier, take)
     if (open !== undefined) take(open)
     return {
@@ -237,14 +257,15 @@ function lineOf(rollup: Rollup): string {
 }
 
 /**
- * Reads the time at the start of a stored line, so that lines outside a range need no JSON parsing.
- * @returns NaN for a damaged line
+ * Parses only the timestamp at the start of a stored line, so that lines outside a range can be skipped
+ * without parsing their JSON.
+ * @returns NaN if the line is corrupt.
  */
 function timeIn(line: string): number {
   return Number(/^\[(\d{1,15}),/.exec(line)?.[1])
 }
 
-/** @returns undefined for a damaged line */
+/** Parses a stored line. Returns undefined if the line is corrupt. */
 function rollupIn(line: string): Rollup | undefined {
   try {
     return RollupJson.parse(JSON.parse(line))

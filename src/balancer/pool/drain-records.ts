@@ -1,36 +1,45 @@
-/** An operator's drain, and the servers that it applies to. `drain/drains.ts` stores the drains. */
+/**
+ * Defines the record of an operator's drain, and determines which servers it applies to. The records
+ * are stored by `drain/drains.ts`.
+ */
 import { groupBy } from '../../base/tools/index.ts'
 import { isRecordName, type NamedServer, recordNamesOf } from './names.ts'
 
-/** Says that an operator has drained a server. */
+/** The record that an operator drained a server. */
 export interface DrainRecord {
-  /** A server's name or `ip:port`, or a member's name, which means all its servers. */
+  /**
+   * The name or `ip:port` of a server, or the name of a member, which stands for all of that member's
+   * servers.
+   */
   readonly server: string
-  /** Undefined if the server is drained in every pool. */
+  /** The pool in which the server is drained, or undefined if it is drained in every pool. */
   readonly pool?: string | undefined
   /** The operator, and the node on which the command ran, such as `root@lb-1`. */
   readonly by: string
-  /** The beginning of the drain, by the wall clock. It is only shown to people. */
+  /** The wall clock time at which the drain started. It is used only for display. */
   readonly atMs: number
-  /** The time at which the operator's command stops waiting. It is only shown to people. */
+  /** The time at which the operator's command stops waiting. It is used only for display. */
   readonly deadlineMs?: number | undefined
   readonly reason?: string | undefined
-  /** The drain is active even if fewer than `min_servers` servers are left. */
+  /** If true, the drain applies even if it leaves fewer than `min_servers` servers in rotation. */
   readonly forced: boolean
 }
 
-/** Accepts a member's name or IP address, with or without a port. */
+/** Returns true if the value looks like a member's name or an IP address, with or without a port. */
 export function isServerName(text: unknown): text is string {
   return typeof text === 'string' && /^[A-Za-z0-9_.:[\]-]{1,136}$/.test(text)
 }
 
-/** Tells whether a drain applies to this server. A drain without a pool applies in all pools. */
+/** Returns true if a drain applies to the server. A drain without a pool applies in all pools. */
 export function appliesTo(drain: Pick<DrainRecord, 'server' | 'pool'>, server: NamedServer): boolean {
   const isInPool = drain.pool === undefined || drain.pool === server.pool
   return isInPool && isRecordName(drain.server, server)
 }
 
-/** Returns a function that finds the servers to which a drain applies. With many drains, `appliesTo` would be too slow. */
+/**
+ * Indexes `servers` by name, and returns a function that finds the servers to which a drain applies.
+ * With many drains, calling `appliesTo` for every server would be too slow.
+ */
 export function drainedAmong<T extends NamedServer>(
   servers: readonly T[],
 ): (drain: Pick<DrainRecord, 'server' | 'pool'>) => T[] {

@@ -1,6 +1,6 @@
 /**
- * Decides which servers should get traffic, and why. The decisions depend on the servers that
- * providers give, on their state in HAProxy and on the time. This module does no I/O.
+ * Decides which servers should be in rotation, and why. The decisions depend on the servers that the
+ * providers report, on their state in HAProxy, and on the time. This module does no I/O.
  */
 export { appliesTo, drainedAmong, type DrainRecord, isServerName } from './drain-records.ts'
 export {

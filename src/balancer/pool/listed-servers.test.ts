@@ -1,4 +1,4 @@
-/** Servers that come from a list, such as a file, and not from a member. */
+/** Tests servers that come from a list, such as a file, rather than from a cluster member. */
 import { expect, test } from 'vitest'
 import type { WantedServer } from './server.ts'
 import { type PoolLists, ServerTable } from './server-table.ts'
@@ -21,7 +21,10 @@ function listed(host: number): WantedServer {
   }
 }
 
-/** A pool whose HAProxy had these hosts when the agent started. Each has one open request. */
+/**
+ * Creates a pool whose servers `adopted` were already in HAProxy when the agent started. Each server
+ * has one open request.
+ */
 function poolWith(adopted: readonly number[], lists: PoolLists, joinedAtMs?: number) {
   const table = new ServerTable(() => true)
   table.lists = new Map([['web', lists]])
@@ -129,11 +132,14 @@ test('a server that its registry has lost stays while it works, and stays out af
   }
   expect(reasonAt(1, 'failed', true)).toBe('list-lost')
   expect(reasonAt(2, 'failed', false)).toBe('list-lost-down')
-  expect(reasonAt(3, 'failed', true)).toBe('list-lost-down') // it may be an untrusted peer
+  expect(reasonAt(3, 'failed', true)).toBe('list-lost-down') // An untrusted machine may now have this address.
   expect(reasonAt(4, 'alive', true)).toBe('list-new')
 })
 
-/** Returns the target states of a pool of this size, while its list cannot be read since the time 100,000. */
+/**
+ * Creates a pool of `size` servers whose list becomes unreadable at 100,000 ms. `statesAt` returns the
+ * servers' target states.
+ */
 function poolWithFailingList(size: number) {
   const hosts = Array.from({ length: size }, (_, index) => index + 1)
   const failing = new Map([['servers.json', 100_000]])
@@ -154,10 +160,10 @@ function poolWithFailingList(size: number) {
 
 test('while a list fails, a server stays out after a break, until the list has it again', () => {
   const { table, statesAt } = poolWithFailingList(3)
-  expect(statesAt(1, 2)).toBe('ready ready ready') // long before the list has failed
+  expect(statesAt(1, 2)).toBe('ready ready ready') // Long before the list becomes unreadable.
   expect(statesAt(2)).toBe('ready ready ready')
   expect(statesAt(100_001, 1)).toBe('maint ready ready')
-  expect(statesAt(900_000)).toBe('maint ready ready') // it may be an untrusted peer
+  expect(statesAt(900_000)).toBe('maint ready ready') // An untrusted machine may now have this address.
   table.lists = new Map([['web', READ]])
   expect(statesAt(900_001)).toBe('ready ready ready')
 })

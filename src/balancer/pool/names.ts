@@ -8,15 +8,15 @@ export interface NamedServer {
   readonly port: number
 }
 
-/** @param address `ip:port` */
+/** Builds a `NamedServer` from an `address` in the form `ip:port`. */
 export function toNamedServer(pool: string, name: string, address: string): NamedServer {
   const { host: ip, port } = parseHostPort(address, 0) ?? { host: address, port: 0 }
   return { pool, name, ip, port }
 }
 
 /**
- * Tells whether the `name` in a drain record refers to this server. Agents of all versions must give the
- * same response.
+ * Returns true if the `name` in a drain record refers to the server. Agents of all versions must agree
+ * on the result.
  */
 export function isRecordName(name: string, server: NamedServer): boolean {
   return recordNamesOf(server).includes(name)
@@ -28,7 +28,7 @@ export function recordNamesOf(server: NamedServer): string[] {
 }
 
 /**
- * Tells whether a name that an operator has typed, such as `10.0.0.2` or `web/web-2`, refers to this
+ * Returns true if a name that an operator typed, such as `10.0.0.2` or `web/web-2`, refers to the
  * server.
  */
 export function matchesName(typed: string, server: NamedServer): boolean {
@@ -37,11 +37,11 @@ export function matchesName(typed: string, server: NamedServer): boolean {
 }
 
 /**
- * Converts a name that an operator has typed to the form that drain records and the event log use. The
+ * Converts a name that an operator typed to the form that drain records and the event log use. The
  * result has two fields:
- * - `server`: the converted name. An unknown or ambiguous name stays as it was typed
- * - `pool`: the pool that the operator has typed. It is left out if all servers of the member are in
- *   that pool
+ * - `server`: the converted name. An unknown or ambiguous name is returned as it was typed.
+ * - `pool`: the pool that the operator typed. It is omitted if all of the member's servers are in that
+ *   pool.
  */
 export function resolveServer(
   typed: string,
@@ -52,7 +52,7 @@ export function resolveServer(
   const matches = inPool.filter(server => matchesName(name, server))
   const members = new Set(matches.map(memberOf))
   const isOfMember = (server: NamedServer) => members.has(memberOf(server))
-  // The member's name is enough if all its servers match. Otherwise an address is needed.
+  // Use the member's name if all of its servers match, and the server's address otherwise.
   const isWholeMember = members.size === 1 && inPool.filter(isOfMember).length === matches.length
   const candidates = isWholeMember ? members : new Set(matches.map(formatAddress))
   const [onlyCandidate] = candidates.size === 1 ? candidates : []
@@ -64,7 +64,10 @@ export function resolveServer(
   }
 }
 
-/** Returns the name of a server's member: `web-2` for `web-2` and for `web-2:3001`. */
+/**
+ * Returns the name of a server's member. For example, both `web-2` and `web-2:3001` belong to the
+ * member `web-2`.
+ */
 export function memberOf({ name, port }: Pick<NamedServer, 'name' | 'port'>): string {
   return name.endsWith(`:${port}`) ? name.slice(0, -`:${port}`.length) : name
 }

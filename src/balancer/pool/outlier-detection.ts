@@ -13,22 +13,25 @@ import { isListed, isServing, type Server } from './server.ts'
 import { scaledWeights, SlowServers } from './slow-servers.ts'
 
 /**
- * A fault that outlier detection sees now. A bad server then gets less traffic, or is ejected. A fault
- * of a whole pool is only reported. `forMs`: the remaining time of the ejection.
+ * A problem that outlier detection currently sees. A faulty server gets less traffic or is ejected,
+ * whereas a problem with a whole pool is only reported. `forMs` is the time that remains until an
+ * ejection ends.
  */
 export type Detection = { readonly pool: string } & (
   | { readonly detector: 'flapping'; readonly server: string; readonly forMs: number }
   | ({ readonly detector: 'outlier'; readonly server: string } & Outlier)
-  /** `share`: the part of its usual traffic that the server still gets, 0.5 or 0.25. */
+  /**
+   * A slow server. `share` is the fraction of its usual traffic that it still gets, either 0.5 or 0.25.
+   */
   | { readonly detector: 'slow server'; readonly server: string; readonly share: number }
   /**
-   * No server of the pool answers requests or probes. So no single server is an outlier, and the cause
-   * is unknown.
+   * None of the pool's servers responds to requests or probes. No single server is an outlier in that
+   * case, and the cause is unknown.
    */
   | { readonly detector: 'silent pool'; readonly server?: never; readonly hasOpenRequests: boolean }
   /**
-   * Many members have failed at once. `failed`: the number of their servers that are still in traffic.
-   * `of`: the number of all servers of the pool.
+   * Many members failed at once. `failed` is the number of their servers that are still in rotation,
+   * and `of` is the total number of servers in the pool.
    */
   | {
       readonly detector: 'mass disappearance'
@@ -38,61 +41,69 @@ export type Detection = { readonly pool: string } & (
     }
 )
 
+/** A detection that started (`isActing` is true) or ended (`isActing` is false). */
 export type DetectionChange = Detection & { readonly isActing: boolean }
 
 /**
- * This many failures in `WINDOW_MS` cause a server's first ejection. After that, each further failure
- * causes another ejection.
+ * The number of failures within `WINDOW_MS` that cause a server's first ejection. After that, every
+ * further failure causes another ejection.
  */
 const FAILURES_MAX = 3
 const WINDOW_MS = 60_000
 const EJECTION = { minMs: 10_000, maxMs: 5 * 60_000 }
 /** After this time without a failure, a server's old failures and ejections no longer count. */
 const FORGET_AFTER_MS = 10 * 60_000
-/** Maximum number of servers with stored failures. The oldest entry is deleted first. */
+/** The maximum number of servers whose failures are remembered. The oldest entry is deleted first. */
 const SERVERS_MAX = 4_096
 /**
- * A pool counts as silent if it has answered nothing for `msMin`, and has at least `openMin` open
- * requests. One open request is not enough, because a slow request can block the only worker.
+ * A pool counts as silent if it hasn't responded to anything for `msMin` and has at least `openMin`
+ * open requests. One open request isn't enough, because a single slow request can block a server's only
+ * worker.
  */
 const SILENT = { msMin: 1_500, openMin: 3 }
 
 /**
- * The settings for outlier detection in one pool. A pool has them if it is configured with
+ * The outlier detection settings of one pool. They exist only for pools that are configured with
  * `outliers: true`.
  */
 export interface DetectionSettings {
-  /** Undefined in mode tcp, where HAProxy sees no responses. */
+  /** Undefined in TCP mode, in which HAProxy doesn't see responses. */
   readonly outliers: OutlierSettings | undefined
 }
 
 interface Failures {
-  /** The times of the last failures, ms, at most `FAILURES_MAX`. The newest is last. */
+  /** The times of the last `FAILURES_MAX` failures at most, in milliseconds, oldest first. */
   times: number[]
   ejections: number
   ejectedUntilMs: number
 }
 
 /**
- * The outlier detection of all pools. It ejects servers that flap. `Outliers` ejects servers that hang
- * or fail, and `SlowServers` lowers weights. This class also finds pools that are silent, or lose many
- * servers at once.
+ * Runs outlier detection for all pools. This class ejects flapping servers, and detects pools that are
+ * silent or that lose many servers at once. It uses `Outliers` to eject servers that hang or return
+ * errors, and `SlowServers` to lower the weights of slow servers.
  *
- * Each time a server fails, requests are lost. So a server that fails repeatedly is ejected for a while
- * before it gets traffic again. Each ejection is twice as long as the previous one, similar to BGP's
- * route flap damping (RFC 2439).
+ * Requests are lost every time a server fails, so a server that fails repeatedly is ejected for a while
+ * before it returns to rotation. Each ejection lasts twice as long as the previous one, similar to
+ * BGP's route flap damping (RFC 2439).
  */
 export class OutlierDetection {
   readonly #failures = new Map<string, Failures>()
   readonly #slowServers = new SlowServers()
-  /** The outlier detection of each pool, by its name. */
+  /** The `Outliers` of each pool, keyed by pool name. */
   #outliers = new Map<string, Outliers>()
-  /** Maps a pool to the time since which none of its servers has answered a request or a probe. */
+  /**
+   * For each silent pool, the time since which none of its servers has responded to a request or a
+   * probe.
+   */
   #silentSinceMs = new Map<string, number>()
   #silentPools: Detection[] = []
   #traffic: ReadonlyMap<string, Traffic> = new Map()
 
-  /** Records that a server has left traffic without a drain. */
+  /**
+   * Records that a server dropped out of rotation without being drained, and ejects the server if it is
+   * flapping.
+   */
   recordFailure(key: string, nowMs: number): void {
     const failures = this.#failures.get(key) ?? { times: [], ejections: 0, ejectedUntilMs: 0 }
     const isLongAgo = nowMs - (failures.times.at(-1) ?? nowMs) > FORGET_AFTER_MS
@@ -104,7 +115,9 @@ export class OutlierDetection {
       failures.ejectedUntilMs = nowMs + backoffMs(EJECTION, failures.ejections)
       failures.ejections++
     }
-    this.#failures.delete(key) // so that `set` adds it at the end, and the oldest entry is the first
+    // Delete the entry first, so that `set` moves it to the end and the map stays ordered from oldest
+    // to newest.
+    this.#failures.delete(key)
     this.#failures.set(key, failures)
     if (this.#failures.size > SERVERS_MAX)
       this.#failures.delete(this.#failures.keys().next().value as string)
@@ -121,17 +134,20 @@ export class OutlierDetection {
   }
 
   /**
-   * True if the server had many open requests in the last sample, and still answered. If HAProxy marks
-   * such a server as down, the server was only slow to accept connections. So no failure is recorded.
+   * Returns true if the server had many open requests in the last sample and was still responding. If
+   * HAProxy marks such a server as down, it was merely slow to accept connections, so no failure is
+   * recorded.
    */
   isBusy(key: string): boolean {
     return isBusy(this.#traffic.get(key) ?? NO_TRAFFIC)
   }
 
   /**
-   * Judges the servers by their traffic. Call it once a second.
-   * @param traffic the traffic by `Server.key`. Servers without traffic may be missing
-   * @param checking the keys of the servers that have not answered HAProxy's running check yet
+   * Evaluates the servers based on their traffic. Call it once a second.
+   * @param traffic The traffic of each server, keyed by `Server.key`. Servers without traffic may be
+   *   missing.
+   * @param checking The keys of the servers that haven't yet responded to a health check that HAProxy
+   *   is running.
    */
   sample(
     servers: readonly Readonly<Server>[],
@@ -162,7 +178,8 @@ export class OutlierDetection {
         traffic: trafficOf(key),
         isChecking: checking.has(key),
       }))
-      // These probes have waited since the last sample. A server with long polls answers its probe.
+      // The probes of these servers have been pending since the previous sample. A server that is
+      // merely holding long polls would have responded to its probe by now.
       const late = new Set(outliers.probed())
       outliers.sample(sampled, settings, nowMs)
       if (sampled.every(({ key, traffic }) => late.has(key) && traffic.responses === 0))
@@ -182,18 +199,21 @@ export class OutlierDetection {
       this.#silentPools.push({ detector: 'silent pool', pool, hasOpenRequests: open > 0 })
   }
 
-  /** Returns a pool's outlier detection. Undefined if it has none, or no server in traffic. */
+  /**
+   * Returns a pool's `Outliers`, or undefined if the pool has no outlier detection or no server in
+   * rotation.
+   */
   outliersOf(pool: string): Outliers | undefined {
     return this.#outliers.get(pool)
   }
 
-  /** Returns the keys of the servers that outlier detection wants to be probed. */
+  /** Returns the keys of the servers that outlier detection needs to have probed. */
   probed(): string[] {
     return [...this.#outliers.values()].flatMap(outliers => outliers.probed())
   }
 
   /**
-   * Sets each server's `weight` for HAProxy, so that a slow server gets only a share of its usual
+   * Sets each server's `weight` for HAProxy, so that a slow server gets only a fraction of its usual
    * traffic.
    */
   setWeights(servers: readonly Server[]): void {
@@ -223,20 +243,21 @@ export class OutlierDetection {
 }
 
 /**
- * Tells whether outlier detection judges a server. A server whose checks fail is skipped, because it is
- * already out of traffic. An ejected server is still judged while it is in maintenance, because HAProxy
- * runs no checks there.
+ * Returns true if outlier detection should evaluate the server. A server that fails its health checks
+ * is skipped, because it is already out of rotation. An ejected server is still evaluated while it is
+ * in maintenance, because HAProxy doesn't run health checks in that state.
  */
 function isJudged(server: Readonly<Server>): boolean {
   const { targetState, reason } = server.decision
   if (reason.code === 'ejected') return server.downSinceMs === undefined
-  // HAProxy may not have the decision yet, if an ejection has just ended.
+  // Go by the decided state, because HAProxy may not have been updated yet if an ejection has just
+  // ended.
   return targetState === 'ready' && server.observed !== undefined && !server.checksFail
 }
 
 /**
- * Finds pools in which at least half of the servers are in traffic although their members have
- * failed. The likely cause is the network between the members.
+ * Finds the pools in which at least half of the servers are still in rotation although their members
+ * have failed. The likely cause is a problem with the network between the members.
  */
 function massDisappearances(servers: readonly Readonly<Server>[]): Detection[] {
   return [...groupBy(servers, ({ wanted }) => wanted.pool)].flatMap(([pool, all]) => {
@@ -251,8 +272,8 @@ function massDisappearances(servers: readonly Readonly<Server>[]): Detection[] {
 }
 
 /**
- * Finds the detections that have begun or ended between two lists of reports. If the verdict about an
- * outlier has changed, that detection counts as begun again.
+ * Compares two lists of detections, and returns the detections that started or ended. An outlier whose
+ * verdict changed is reported as having started again.
  */
 export function detectionChanges(
   before: readonly Detection[],

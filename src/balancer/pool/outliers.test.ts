@@ -1,4 +1,7 @@
-/** A simulation of pools with real queues. Each balancer sees only its own requests. */
+/**
+ * Tests outlier detection against simulated pools with realistic queues. Each load balancer sees only
+ * the requests that it sent.
+ */
 import { describe, expect, test } from 'vitest'
 import { seededRandom } from '../../base/tools/index.ts'
 import { NO_TRAFFIC, Outliers } from './outliers.ts'
@@ -7,29 +10,29 @@ const STEP_MS = 20
 const TIMEOUTS = { checkMs: 500, serverMs: 30_000 }
 const NEVER = Number.POSITIVE_INFINITY
 
-/** The response begins after `ms`, and the session stays open for `openMs` more. */
+/** A simulated response, which begins after `ms`. The session then stays open for another `openMs`. */
 interface Response {
   readonly ms: number
   readonly isError?: boolean
   readonly openMs?: number
-  /** The visitor leaves at once. */
+  /** True if the client disconnects right after sending the request. */
   readonly isLeft?: boolean
 }
 
 interface Asked {
   readonly server: number
   readonly atMs: number
-  /** A number from 0 to 1 that stands for the path. Undefined for a probe. */
+  /** A number from 0 to 1 that represents the request's path. Undefined for a probe. */
   readonly path: number | undefined
 }
 
 interface Site {
   readonly answer: (asked: Asked) => Response
   readonly servers?: number
-  /** The requests that a server works on at once. */
+  /** The number of requests that a server handles concurrently. */
   readonly workers?: number
   readonly rateAt?: (atMs: number) => number
-  /** Requests a second that a visitor aims at server 0. Their path is -1. */
+  /** The requests per second that one client deliberately sends to server 0. Their `path` is -1. */
   readonly aimed?: number
 }
 
@@ -50,7 +53,7 @@ const RUNS: Run[] = [0.5, 10, 200].flatMap(rate =>
 const FAST: Response = { ms: 20 }
 const ERROR: Response = { ms: 0, isError: true }
 const HANG: Response = { ms: NEVER }
-/** Faults begin after this time. */
+/** The time at which the simulated faults begin. */
 const BEGIN_MS = 30_000
 const during = (atMs: number, forMs: number) => atMs >= BEGIN_MS && atMs < BEGIN_MS + forMs
 
@@ -334,7 +337,7 @@ function simulate(site: Site, { rate, balancers: balancerCount, balance, seed }:
     for (const balancer of balancers) {
       for (let n = arrivals(rateAt(nowMs) / balancerCount); n > 0; n--)
         send(balancer, choose(balancer), random())
-      // A sticky client still reaches an ejected server.
+      // A client with a sticky session still reaches an ejected server.
       for (let n = arrivals(aimed); n > 0; n--) send(balancer, 0, -1)
       if (nowMs % 1_000 === 0) sample(balancer)
     }

@@ -1,23 +1,27 @@
 /**
- * Outlier detection: judges the servers of a pool by their responses, and compares each with the others.
- * The idea and the words are Envoy's. docs/decisions/0046 says where Muster differs.
+ * Outlier detection, which evaluates each server in a pool by comparing its responses with those of the
+ * other servers. The idea and the terminology come from Envoy, and docs/decisions/0046 explains where
+ * Muster differs.
  */
 import { backoffMs, sumOf } from '../../base/tools/index.ts'
 
 /** A server's traffic since the last sample. */
 export interface Traffic {
   readonly requests: number
-  /** Responses that have begun, with any status. So a WebSocket or an event stream counts at its start. */
+  /**
+   * The responses that started, with any status. A WebSocket or an event stream therefore counts as
+   * soon as it starts.
+   */
   readonly responses: number
-  /** Responses with 5xx. */
+  /** The responses with a 5xx status. */
   readonly errors: number
-  /** Requests that the server has cut off, or has not answered within `timeouts.server`. */
+  /** The requests that the server cut off, or didn't respond to within `timeouts.server`. */
   readonly broken: number
-  /** Requests and tunnels that are open now. */
+  /** The requests and tunnels that are currently open. */
   readonly open: number
-  /** The mean time until a response began, ms, over the last 1024 requests. */
+  /** The mean time until a response started, in milliseconds, over the last 1024 requests. */
   readonly meanMs: number
-  /** The mean time of the responses since the last sample, ms. Undefined if it is not known. */
+  /** The mean response time since the last sample in milliseconds, or undefined if it is unknown. */
   readonly recentMs?: number | undefined
 }
 
@@ -31,49 +35,55 @@ export const NO_TRAFFIC: Traffic = {
 }
 
 /**
- * True if a server answers, and has enough open requests to fill a small listen backlog. The backlog of
- * Python's `socketserver` holds only 5 connections.
+ * Returns true if a server is responding and has enough open requests to fill a small listen backlog.
+ * For example, the backlog of Python's `socketserver` holds only 5 connections.
  */
 export function isBusy({ responses, open }: Traffic): boolean {
   return responses > 0 && open >= 5
 }
 
-/** A server that takes traffic, or is ejected. */
+/** A server that is either in rotation or ejected, together with its traffic. */
 export interface SampledServer {
   readonly key: string
   readonly traffic: Traffic
-  /** True if HAProxy has started a health check, and the server has not answered it yet. */
+  /** True if HAProxy has started a health check to which the server hasn't responded yet. */
   readonly isChecking?: boolean | undefined
 }
 
 export interface OutlierSettings {
-  /** The pool's `check.timeout` and `timeouts.server`, ms. */
+  /** `checkMs` is the pool's `check.timeout`, and `serverMs` is its `timeouts.server`. */
   readonly checkMs: number
   readonly serverMs: number
   /**
-   * True if visitors can choose their server, by a cookie or a hash. A visitor could then cause errors
-   * on one server, and make it look worse than its peers.
+   * True if clients can choose their server through a cookie or a hash. A client could then cause
+   * errors on one server on purpose, and make it look worse than its peers.
    */
   readonly canVisitorsChoose?: boolean
 }
 
 export const OUTLIER_CAUSES = ['hung', 'failing'] as const
 
-/** The verdict about a server. `hung`: it holds requests, and answers none. `failing`: it answers errors. */
+/**
+ * The verdict on a faulty server. A `hung` server accepts requests but doesn't respond to them, and a
+ * `failing` server responds with errors.
+ */
 export interface Outlier {
   readonly cause: (typeof OUTLIER_CAUSES)[number]
   /**
-   * True if the server is out of traffic. False if the pool cannot spare it, or the other servers are no
-   * better.
+   * True if the server was taken out of rotation. False if the pool can't do without it, or if the
+   * other servers are no better.
    */
   readonly isEjected: boolean
-  /** True if the fault has lasted so long that only a restart of the server will help. */
+  /** True if the fault has lasted so long that only restarting the server will help. */
   readonly isConfirmed: boolean
 }
 
-/** A silent server is probed after the pool's mean response time, but not later than this. */
+/**
+ * The longest delay before an unresponsive server is probed. Normally the delay is the pool's mean
+ * response time.
+ */
 const PROBE_AFTER_MS_MAX = 2_000
-/** The shortest and the longest wait for the response to a probe. Samples are about 1 s apart. */
+/** The shortest and longest time to wait for the response to a probe. Samples are about 1 s apart. */
 const PROBE_MS_MIN = 900
 const PROBE_MS_MAX = 5_000
 /**
@@ -82,37 +92,40 @@ const PROBE_MS_MAX = 5_000
  */
 const CONFIRM_MS_MIN = 10_000
 /**
- * A silent server is confirmed as hung this long after another server has answered a probe. The delay
- * rules out a shared fault, such as a database outage or an overload. When such a fault ends, all
- * servers answer again within this time.
+ * How long an unresponsive server must stay unresponsive after another server responded to a probe,
+ * before it is confirmed as hung. The delay rules out a shared fault, such as a database outage or an
+ * overload, because all servers recover within this time once such a fault ends.
  */
 const WITNESS_MS = 7_000
 /**
- * The number of healthy servers that are probed beside an outlier. These witnesses show whether the
- * probe fails on all servers.
+ * The number of healthy servers that are probed along with an outlier, to find out whether the probe
+ * fails on all servers.
  */
 const WITNESSES = 2
 /**
- * A server counts as answering for this long after a good response. This time is shorter than
- * `CONFIRM_MS_MIN`.
+ * How long a server counts as responding after a good response. This is shorter than `CONFIRM_MS_MIN`.
  */
 const ANSWERING_MS = 5_000
 /** The minimum number of errors for an ejection. Envoy's `consecutive_5xx` has the same default. */
 const ERRORS_MIN = 5
 /**
- * When a server has more errors than this, the counts in its `Comparison` are halved. So old errors soon
- * lose their weight, for example after a long outage of all servers.
+ * When a server has more errors than this, the counts in its `Comparison` are halved, so that old
+ * errors quickly lose their influence, for example after a long outage of all servers.
  */
 const ERRORS_MAX = 200
 /**
- * The minimum z² of the two-proportion z-test that compares a server with its peers. It means 4 standard
- * deviations, which chance reaches once in 30,000 tests.
+ * The minimum z² in the two-proportion z-test that compares a server with its peers. It corresponds to
+ * 4 standard deviations, which happens by chance in one of 30,000 tests.
  */
 const Z_SQUARED_MIN = 16
-/** A server is not ejected for errors while its good responses exceed this share of its peers' mean. */
+/**
+ * A server isn't ejected for errors as long as its number of good responses exceeds this fraction of
+ * the average among its peers.
+ */
 const GOOD_SHARE_MAX = 0.6
 /**
- * The duration of an ejection for errors. It starts at `minMs`, and doubles with each ejection in a row.
+ * The duration of an ejection for errors. It starts at `minMs`, and doubles with each consecutive
+ * ejection.
  */
 const EJECTION = { minMs: 10_000, maxMs: 60_000 }
 /**
@@ -121,10 +134,12 @@ const EJECTION = { minMs: 10_000, maxMs: 60_000 }
  * - A server's count of ejections is reset after this time without an ejection.
  */
 const RETRY_MS = 5 * 60_000
-/** The number of ejections that confirms a fault, if there was no good response between them. */
+/**
+ * The number of ejections without a good response in between after which a fault counts as confirmed.
+ */
 const EJECTIONS_TO_CONFIRM = 3
 
-/** The numbers of bad and good requests of one server and of its peers, in the same period. */
+/** The numbers of bad and good requests of one server, and of its peers during the same period. */
 interface Comparison {
   bad: number
   good: number
@@ -132,14 +147,14 @@ interface Comparison {
   peersGood: number
 }
 
-/** A time in which a server has had requests, and has given no response. */
+/** A period during which a server received requests but sent no response. */
 interface Silence extends Comparison {
   readonly sinceMs: number
 }
 
 /**
- * A suspected fault of a server. `witnessedAtMs` is the first time during the fault at which another
- * server passed a probe. Such a probe shows that the fault does not affect all servers.
+ * A suspected fault of a server. `witnessedAtMs` is when another server first responded to a probe
+ * during the fault, which shows that the fault doesn't affect all servers.
  */
 interface Suspicion {
   readonly sinceMs: number
@@ -149,26 +164,27 @@ interface Suspicion {
 interface History {
   meanMs: number
   /**
-   * The number of requests that wait for their response. When the server answers a probe, this number is
-   * copied to `excused`. Those requests may be long polls, so they cause no further probe.
+   * The number of requests that are waiting for a response. When the server responds to a probe, this
+   * number is copied to `excused`, because those requests may be long polls and shouldn't trigger
+   * another probe.
    */
   unanswered: number
   excused: number
   silence: Silence | undefined
   /**
-   * Set while a probe waits for the server's response. Any response, to the probe or to a request, clears
-   * it.
+   * Set while a probe is waiting for the server's response. It is cleared by any response, whether to
+   * the probe or to a request.
    */
   probing: Suspicion | undefined
   didProbeFail: boolean
   /**
-   * The counts since the server's errors began. Defined while at least a third of its responses are
-   * errors.
+   * The counts since the server started returning errors. Defined as long as at least a third of its
+   * responses are errors.
    */
   errors: Comparison | undefined
-  /** Errors since the last sample in which most responses were good. */
+  /** The number of errors since the last sample in which most responses were good. */
   errorsInARow: number
-  /** An ejection for a fixed time. It is for faults that a probe may not show. */
+  /** The current fixed-length ejection, if any. It is used for faults that a probe may not reveal. */
   ejection: (Suspicion & { readonly cause: Outlier['cause']; readonly untilMs: number }) | undefined
   ejections: number
   ejectionsWithoutGood: number
@@ -178,22 +194,30 @@ interface History {
 }
 
 /**
- * Finds the outliers of one pool. Pure: the caller passes a sample each second, and probes the servers
- * that `probed` returns. This class never ejects the last server, or more than half of the servers.
- * A server that has only ever answered errors does not count for that half, because the pool loses nothing with it.
+ * Finds the outliers in one pool. The class does no I/O: the caller passes in a sample every second,
+ * and probes the servers that `probed` returns.
+ *
+ * It never ejects the last server, or more than half of the servers. A server that has only ever
+ * returned errors doesn't count toward that half, because the pool loses nothing by ejecting it.
  */
 export class Outliers {
   readonly #histories = new Map<string, History>()
   #witnesses: readonly History[] = []
 
-  /** Returns the servers that need a probe now. A probe is a request that waits for its response, however long that takes. */
+  /**
+   * Returns the keys of the servers that should be probed now. A probe is a request that waits for its
+   * response without a timeout.
+   */
   probed(): string[] {
     const isProbed = (history: History) =>
       (history.probing ?? history.ejection) !== undefined || this.#witnesses.includes(history)
     return [...this.#histories].flatMap(([key, history]) => (isProbed(history) ? key : []))
   }
 
-  /** True if the server is no outlier, and has given a good response in the last seconds. */
+  /**
+   * Returns true if the server isn't an outlier and sent a good response within the last
+   * `ANSWERING_MS`.
+   */
   isAnswering(key: string, nowMs: number): boolean {
     const history = this.#histories.get(key)
     if (history === undefined || history.verdict !== undefined) return false
@@ -204,12 +228,18 @@ export class Outliers {
     return this.#histories.get(key)?.verdict
   }
 
-  /** Forgets a server that has left the pool. The next server at that address is another process. */
+  /**
+   * Forgets a server that left the pool, because the next server at that address will be a different
+   * process.
+   */
   forget(key: string): void {
     this.#histories.delete(key)
   }
 
-  /** Takes a sample of all servers, and judges them. Servers that are not listed are forgotten. */
+  /**
+   * Records a traffic sample for every server, and updates the verdicts. Servers that aren't in
+   * `servers` are forgotten.
+   */
   sample(servers: readonly SampledServer[], settings: OutlierSettings, nowMs: number): void {
     const keys = new Set(servers.map(({ key }) => key))
     for (const key of this.#histories.keys()) if (!keys.has(key)) this.#histories.delete(key)
@@ -236,7 +266,10 @@ export class Outliers {
     this.#judge(limits, nowMs)
   }
 
-  /** Records that a server has reacted to a probe. Even a refused connection shows that nothing hangs. */
+  /**
+   * Records the result of a probe. Even a refused connection counts as a reaction, because it shows
+   * that the server isn't hanging.
+   */
   recordProbe(key: string, isError: boolean, nowMs: number): void {
     const history = this.#histories.get(key)
     if (history === undefined) return
@@ -260,7 +293,8 @@ export class Outliers {
     const hasGoodServer = all.some(history => isWell(history) && hasAnsweredWell(history))
     const peerCount = all.filter(history => !isEjected(history)).length - 1
     let ejectionsLeft = Math.floor(all.length / 2)
-    // The servers that are out already come first, so that the others do not take their place.
+    // Process the servers that are already ejected first, so that other servers don't use up the
+    // ejection limit in their place.
     for (const history of all.toSorted((a, b) => Number(isEjected(b)) - Number(isEjected(a)))) {
       const isFree = hasGoodServer && hasOnlyFailed(history, limits)
       const mayEject = (isFree || ejectionsLeft > 0) && wellCount > (isWell(history) ? 1 : 0)
@@ -281,7 +315,8 @@ export class Outliers {
 type Limits = ReturnType<typeof limitsOf>
 
 /**
- * Computes the time limits for judging a pool's servers. They grow with the pool's mean response time.
+ * Computes the time limits for evaluating a pool's servers. The limits grow with the pool's mean
+ * response time.
  */
 function limitsOf(
   all: readonly History[],
@@ -299,7 +334,10 @@ function limitsOf(
   }
 }
 
-/** Judges a server that does not answer its probe. Its ejection ends with its first response. */
+/**
+ * Returns the `hung` verdict for a server that hasn't responded to its probe in time, and undefined
+ * otherwise. The resulting ejection ends as soon as the server responds.
+ */
 function hangOf(
   history: History,
   mayEject: boolean,
@@ -310,7 +348,8 @@ function hangOf(
   if (silentMs < limits.probeMs) return undefined
   if (silentMs < limits.confirmMs)
     return mayEject ? { cause: 'hung', isEjected: true, isConfirmed: false } : undefined
-  // Without a witness, the probe may wait for a database, and would do so on any server.
+  // Keep the server ejected only if a peer responded to a probe. Otherwise the probe may be waiting for
+  // something shared, such as a database, and would hang on every server.
   const witnessedAtMs = history.probing?.witnessedAtMs
   const isEjected = mayEject && witnessedAtMs !== undefined
   const isConfirmed = isEjected ? nowMs - witnessedAtMs >= WITNESS_MS : silentMs >= limits.serverMs
@@ -326,7 +365,8 @@ function timedVerdictOf(history: History, nowMs: number): Outlier | undefined {
 }
 
 /**
- * Begins an ejection if the server has too many errors or unanswered requests, compared with its peers.
+ * Starts and returns an ejection if the server has too many errors or unanswered requests compared with
+ * its peers. Returns undefined otherwise.
  */
 function ejectionOf(
   history: History,
@@ -336,7 +376,8 @@ function ejectionOf(
 ): History['ejection'] {
   const { errors, silence, excused } = history
   const isFailing = errors !== undefined && isWorse(errors, peerCount)
-  // The server answers its probe, but no visitor. Its connections to a database may all be stuck.
+  // A stalled server responds to its probe but not to clients, for example because all of its database
+  // connections are stuck.
   const isStalled =
     silence !== undefined &&
     excused > 0 &&
@@ -346,9 +387,11 @@ function ejectionOf(
   if (nowMs - history.lastEjectedMs > RETRY_MS) history.ejections = 0
   const forMs = backoffMs(EJECTION, history.ejections)
   history.ejections++
-  // A visitor who leaves before each response makes his server look stalled.
+  // If clients can choose their server, a stall doesn't count toward confirming the fault. A client
+  // could make its server look stalled by disconnecting before each response.
   if (isFailing || !canVisitorsChoose) history.ejectionsWithoutGood++
-  // `leastconn` sends a stalled server so few requests that each further ejection would take a minute.
+  // Confirm a stall immediately once requests time out. `leastconn` sends so few requests to a stalled
+  // server that each further ejection would take a minute.
   const hasTimedOut = isStalled && history.errorsInARow > 1 && nowMs - silence.sinceMs >= serverMs
   if (hasTimedOut && !canVisitorsChoose) history.ejectionsWithoutGood = EJECTIONS_TO_CONFIRM
   history.didProbeFail = false
@@ -364,21 +407,24 @@ function hasAnsweredWell({ lastGoodMs }: History): boolean {
   return Number.isFinite(lastGoodMs)
 }
 
-/** True if the server has given errors, and never a good response. If a visitor can aim at it, its probe must agree. */
+/**
+ * Returns true if the server has returned errors and never a good response. If clients can choose their
+ * server, it must also fail a probe that a peer passes.
+ */
 function hasOnlyFailed(history: History, { canVisitorsChoose }: Limits): boolean {
   if (hasAnsweredWell(history) || history.errorsInARow < ERRORS_MIN) return false
   return !canVisitorsChoose || failsAlone(history)
 }
 
-/** True if the server answers its probe with an error, while a peer passes its probe. */
+/** Returns true if the server responded to its probe with an error, while a peer passed its probe. */
 function failsAlone({ didProbeFail, ejection }: History): boolean {
   return didProbeFail && ejection?.witnessedAtMs !== undefined
 }
 
 /**
- * Clears a server's errors and ends its ejection. It is called after a good response, in pools where
- * visitors can choose their server: a visitor may have caused the errors on purpose. The ejection stays
- * if the server fails Muster's probe while another server passes it.
+ * Clears a server's errors and ends its ejection. This is called after a good response in pools where
+ * clients can choose their server, because a client may have caused the errors on purpose. The ejection
+ * continues if the server fails Muster's probe while another server passes it.
  */
 function acquit(history: History, nowMs: number): void {
   history.errors = undefined
@@ -386,8 +432,8 @@ function acquit(history: History, nowMs: number): void {
 }
 
 /**
- * Ends an ejection, and resets the counts of errors and silence. So the next ejection needs new
- * evidence.
+ * Ends an ejection and resets the counts of errors and unanswered requests, so that the next ejection
+ * requires new evidence.
  */
 function endEjection(history: History, nowMs: number): void {
   history.ejection = history.errors = history.silence = undefined
@@ -395,16 +441,23 @@ function endEjection(history: History, nowMs: number): void {
   history.lastEjectedMs = nowMs
 }
 
-/** Tells whether a server has more bad requests than chance explains, and too few good ones. */
+/**
+ * Returns true if, compared with its peers, a server has significantly more bad requests and too few
+ * good ones.
+ */
 function isWorse(comparison: Comparison, peerCount: number): boolean {
   const { bad, good, peersGood } = comparison
   if (bad < ERRORS_MIN || peersGood < ERRORS_MIN) return false
   return good <= (GOOD_SHARE_MAX * peersGood) / peerCount && failsMoreOften(comparison)
 }
 
-/** True if a server's share of bad requests exceeds that of its peers by more than chance explains. */
+/**
+ * Returns true if a server's rate of bad requests exceeds its peers' rate by a statistically
+ * significant margin.
+ */
 export function failsMoreOften({ bad, good, peersBad: signed, peersGood }: Comparison): boolean {
-  const peersBad = Math.max(0, signed) // the peers may have answered requests from before
+  // The count can be negative, because the peers may have responded to requests from before the period.
+  const peersBad = Math.max(0, signed)
   const [own, peers] = [bad + good, peersBad + peersGood]
   const difference = bad / own - peersBad / peers
   const pooled = (bad + peersBad) / (own + peers)
@@ -438,7 +491,8 @@ function countSilence(history: History, traffic: Traffic, peers: Counts, nowMs: 
     history.silence = history.probing = undefined
     return
   }
-  // A request counts also after its visitor has left, because nobody waits long for a server that hangs.
+  // A request still counts as unanswered after its client disconnects, because clients don't wait long
+  // for a server that hangs.
   if (history.unanswered === 0) return
   history.silence ??= { sinceMs: nowMs, bad: 0, good: 0, peersBad: 0, peersGood: 0 }
   history.silence.bad += requests

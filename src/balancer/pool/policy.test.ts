@@ -38,7 +38,10 @@ type Case = Partial<DecisionContext & Server> & {
   readonly serving?: boolean
 }
 
-/** A server that takes traffic, beside one more, unless the case says otherwise. */
+/**
+ * Returns the decision for a server. Unless the case overrides it, the server is in rotation together
+ * with one other server.
+ */
 function decisionOn({ state = 'ready', agent, serving = true, ...more }: Case): Decision {
   const sessions = 'sessions' in more ? more.sessions : 0
   const admin = serving ? 'ready' : 'drain'

@@ -3,77 +3,92 @@ import type { Outlier } from './outliers.ts'
 import type { Reason } from './reason.ts'
 import { type Decision, isLastResort, isServing, type Server, type TargetState } from './server.ts'
 
-/** The facts that a decision depends on, besides the server. Times are ms of the clock. */
+/**
+ * The facts that a decision depends on, apart from the server itself. Times are clock readings in
+ * milliseconds.
+ */
 export interface DecisionContext {
   readonly nowMs: number
-  /** The time of the first successful join. Undefined until then. */
+  /** When this agent first joined the cluster, or undefined if it hasn't yet. */
   readonly joinedAtMs: number | undefined
   readonly drainTimeoutMs: number
-  /** True if the pool's `allow_servers` lacks the server's address. */
+  /** True if the pool's `allow_servers` doesn't include the server's address. */
   readonly isRefused?: boolean
-  /** True if this agent also probes new `plain` servers, whose member runs only Serf. */
+  /** True if this agent also probes new `plain` servers, whose members run only Serf. */
   readonly probesPlain: boolean
-  /** Another alive member that now has the server's address and port. */
+  /** The name of another live member that now uses the server's address and port, if there is one. */
   readonly newOwner: string | undefined
-  /** Number of other servers in the pool that take traffic. */
+  /** The number of other servers in the pool that are in rotation. */
   readonly othersServing: number
-  /** Number of servers in the pool that take traffic, and are not `unlisted`. */
+  /** The number of servers in the pool that are in rotation and aren't `unlisted`. */
   readonly stayingServing: number
-  /** Number of servers in the pool that take traffic, and that a provider announces now. */
+  /** The number of servers in the pool that are in rotation and currently announced by a provider. */
   readonly announcedServing: number
-  /** Number of servers in the pool that take traffic, and are neither outdated nor draining. */
+  /** The number of servers in the pool that are in rotation and are neither outdated nor draining. */
   readonly currentServing: number
-  /** The name of a server list of the pool, such as a file, that has not been read yet. */
+  /**
+   * The name of one of the pool's server lists, such as a file, that hasn't been read yet. Undefined if
+   * all have been read.
+   */
   readonly unreadList: string | undefined
   /**
-   * True if the server should stay out of traffic, because another program may have its address now. All
-   * of these hold then:
-   * - its list cannot be read
-   * - it was down during this outage of the list
-   * - the pool has enough other servers
+   * True if the server should stay out of rotation because another program may have taken over its
+   * address. This is the case if all of the following apply:
+   * - Its server list can't be read.
+   * - It was down at some point while the list couldn't be read.
+   * - The pool has enough other servers.
    */
   readonly isDoubted?: boolean
-  /** The member has another server in the pool, which will take traffic soon. */
+  /** True if the member has another server in the pool that will soon be in rotation. */
   readonly hasSuccessor: boolean
-  /** This agent has seen the server's member in the cluster, perhaps long ago. */
+  /** True if this agent has ever seen the server's member in the cluster. */
   readonly wasMemberKnown: boolean
   /**
-   * At its start, this agent adopts the servers in HAProxy. This is the time at which half of those
-   * servers had been announced again. Undefined until then.
+   * The time by which half of the servers that this agent adopted from HAProxy at startup had been
+   * announced again. Undefined until that happens.
    */
   readonly halfClaimedAtMs: number | undefined
-  /** The end of the server's ejection, if it went down too often. */
+  /** When the server's ejection ends, if it was ejected for going down too often. */
   readonly ejectedUntilMs: number | undefined
-  /** Defined if the server hangs or fails. */
+  /** The verdict of outlier detection, if the server hangs or returns errors. */
   readonly outlier?: Outlier | undefined
   /** The file and line at which the user's template lists the server with `disabled`. */
   readonly disabledAt?: string | undefined
 }
 
-/** How long a server stays while no member announces it. */
+/** How long a server is kept after no member announces it anymore. */
 const GRACE_PERIOD_MS = 60_000
 /**
- * The longest time from a host's death until the cluster marks its member as failed. 4 to 10 s are usual.
+ * The longest time that the cluster takes to mark a member as failed after its host dies. It usually
+ * takes 4 to 10 s.
  */
 export const DETECTION_MS = 30_000
-/** How long a withdrawn server may wait for its member's new server. This usually takes 1 s. */
+/**
+ * How long a withdrawn server is kept while its member's new server gets ready, which usually takes 1
+ * s.
+ */
 const PORT_CHANGE_MS = 5_000
 /**
- * The time in which a newly listed server may fail its probes without counting as a fault. Nomad and DNS
- * list a server before it listens.
+ * How long a newly listed server may fail its probes before this counts as a fault. Nomad and DNS list
+ * a server before it is listening.
  */
 const START_MS = 30_000
 const DRAIN_POLL_MS = 100
 const UNLISTED_POLL_MS = 250
 
-/** A failed member's server without checks is taken out after this many failed probes. */
-export const FAILED_PROBES_MAX = 2 // the default of `check.fall`
+/**
+ * The number of failed probes after which a server is taken out of rotation, if its member has failed
+ * and it has no health check.
+ */
+export const FAILED_PROBES_MAX = 2 // The same as the default of `check.fall`.
 
 /**
- * Decides which state one server should have. The state of its member or list gives the first decision.
- * Three things can override it: `disabled` in the user's template, an ejection as an outlier, and the
- * rule that an outdated or backup server gets traffic only as the last resort.
- * A server that its pool does not allow is removed at once, even if it is the last one.
+ * Decides which state a server should be in. The initial decision follows from the state of its member
+ * or server list. Three things can override that decision: `disabled` in the user's template, an
+ * ejection as an outlier, and the rule that an outdated or backup server gets traffic only as a last
+ * resort.
+ *
+ * A server that its pool doesn't allow is removed immediately, even if it is the last one.
  */
 export function decide(server: Readonly<Server>, context: DecisionContext): Decision {
   if (context.isRefused === true) return remove({ code: 'not-allowed' })
@@ -93,21 +108,22 @@ export function decide(server: Readonly<Server>, context: DecisionContext): Deci
 }
 
 /**
- * Tells whether a pool has enough servers to keep its doubted servers out of traffic. A server is
- * doubted if it was down while its list could not be read. Most such servers have only restarted. So
- * they stay out only if enough other servers remain:
- * - at least two, because a stop of the only remaining server would lose requests
- * - at least half of the pool, because the load could be too high for fewer servers
+ * Returns true if a pool can afford to keep servers out of rotation that were down while their server
+ * list couldn't be read. Most such servers have merely restarted, so they are kept out only if enough
+ * other servers remain:
+ * - at least two, because requests would be lost if the only remaining server stopped
+ * - at least half of the pool, because fewer servers might be overloaded
  */
 export function canSpare(unbrokenServing = 0, poolSize = 0): boolean {
   return unbrokenServing >= Math.max(2, poolSize / 2)
 }
 
 /**
- * Decides about a server that outlier detection has ejected.
- * - At first the server is only drained. It keeps its sticky clients, because it may recover in a
- *   moment.
- * - When the fault is confirmed, the server goes into maintenance and loses its sticky clients. This
+ * Overrides the decision for a server that outlier detection has ejected. Returns undefined if no
+ * override applies.
+ * - At first the server is only drained, so that it keeps its sticky sessions in case it recovers
+ *   quickly.
+ * - Once the fault is confirmed, the server is put into maintenance and loses its sticky sessions. This
  *   also applies to a server that its member is draining.
  */
 function decideEjection(decision: Decision, { outlier, othersServing }: DecisionContext) {
@@ -149,7 +165,8 @@ function decideAlive(server: Readonly<Server>, context: DecisionContext): Decisi
     return { ...keep('entering', { code: 'list-new', list }), recheckAtMs: startedMs }
   }
   if (ejectedUntilMs !== undefined && context.othersServing > 0) {
-    // The server is drained, not removed. So sticky clients stay, and HAProxy needs no reload.
+    // Drain the server instead of removing it, so that it keeps its sticky sessions and HAProxy doesn't
+    // need a reload.
     const reason = { code: 'ejected-flapping', forMs: ejectedUntilMs - nowMs } as const
     return { ...keep('drain', reason), recheckAtMs: ejectedUntilMs }
   }
@@ -166,11 +183,12 @@ function waitsForProbe(
 }
 
 /**
- * Decides about a server whose member is alive, but no longer announces it. Usually the server is
- * removed at once.
+ * Decides the state of a server whose member is alive but no longer announces it. Usually the server is
+ * removed immediately.
  *
- * There is one exception. A member that changes its port withdraws the old server before the new one is
- * ready. If no other server takes traffic, the old server waits up to `PORT_CHANGE_MS` for the new one.
+ * The exception is a member that changes its port, because it withdraws the old server before the new
+ * one is ready. If no other server is in rotation, the old server is kept for up to `PORT_CHANGE_MS`
+ * until the new one is ready.
  */
 function decideWithdrawn(server: Readonly<Server>, context: DecisionContext): Decision {
   const dueMs = server.livenessSinceMs + PORT_CHANGE_MS
@@ -181,9 +199,10 @@ function decideWithdrawn(server: Readonly<Server>, context: DecisionContext): De
 }
 
 /**
- * Decides about a server that no provider lists any more. A list can replace all servers at once, and a
- * pool can change its provider. So the old servers stay until a new server takes traffic, or until
- * `GRACE_PERIOD_MS` is over. That period does not end while a list of the pool has not been read.
+ * Decides the state of a server that no provider lists anymore. A list can replace all of its servers
+ * at once, and a pool can switch providers, so old servers are kept until a new server is in rotation
+ * or `GRACE_PERIOD_MS` has passed. The grace period doesn't expire as long as one of the pool's lists
+ * hasn't been read.
  */
 function decideUnlisted(server: Readonly<Server>, context: DecisionContext): Decision {
   const { nowMs, stayingServing, unreadList } = context
@@ -196,9 +215,9 @@ function decideUnlisted(server: Readonly<Server>, context: DecisionContext): Dec
 }
 
 /**
- * Decides about a server that has disappeared from its list, perhaps by mistake. A registry can lose its
- * data, or its contact with a node. So the server stays in traffic while it works. Once it has been
- * down, it stays out, because another program may have its address.
+ * Decides the state of a server that disappeared from its list, possibly by mistake, since a registry
+ * can lose its data or its connection to a node. The server stays in rotation as long as it works. Once
+ * it has been down, it stays out of rotation, because another program may have taken over its address.
  */
 function decideLostByList(server: Readonly<Server>, context: DecisionContext, list: string): Decision {
   const { wanted, decision, isProven, downSinceMs, failedProbes } = server
@@ -211,17 +230,18 @@ function decideLostByList(server: Readonly<Server>, context: DecisionContext, li
 }
 
 /**
- * Decides about a server whose member has failed. Perhaps only the network between the agents has
- * failed, so the server stays while it works. But once it has been down, an untrusted peer may answer at
- * its address. Then the server stays out until its member's agent is back, even if it is the last server
- * (docs/decisions/0021).
+ * Decides the state of a server whose member has failed. The server stays in rotation as long as it
+ * works, because only the network between the agents may have failed. Once it has been down, however,
+ * an untrusted host could be responding at its address. The server then stays out of rotation until its
+ * member's agent is back, even if it is the last server (docs/decisions/0021).
  */
 function decideFailed(server: Readonly<Server>, context: DecisionContext): Decision {
   const { wanted, decision, uncheckedAddress, lastDownMs = Number.NEGATIVE_INFINITY } = server
   const isUnproven = waitsForProbe(server, context)
   const isSilent =
     server.failedProbes >= FAILED_PROBES_MAX && !isUnproven && uncheckedAddress !== undefined
-  // If the agent answers this balancer's ping, the address is still the member's, and a break does not count.
+  // If the member's agent responds to this load balancer's ping, the address still belongs to the
+  // member, so it doesn't matter that the server was down.
   if (wanted.agent !== 'answers') {
     if (decision.isDead === true) return decision
     if (lastDownMs > server.livenessSinceMs - DETECTION_MS)
@@ -232,7 +252,7 @@ function decideFailed(server: Readonly<Server>, context: DecisionContext): Decis
   if (wanted.state === 'draining') return keep('drain', { code: 'failed-draining' })
   if (isUnproven) return keep('entering', { code: 'unproven' })
   if (isSilent) return keep('maint', { code: 'failed-silent' })
-  // The server stays in traffic. HAProxy's checks take it out if it stops working.
+  // Keep the server in rotation. HAProxy's health checks will take it out if it stops working.
   return keep('ready', { code: uncheckedAddress === undefined ? 'failed' : 'failed-answers' })
 }
 
@@ -241,23 +261,26 @@ function dead(reason: Reason): Decision {
 }
 
 /**
- * Decides about a server that is in HAProxy, but that no member announces.
- * - The server stays until this agent has joined the cluster and read the pool's lists.
- * - It also stays while less than half of HAProxy's servers are announced, because the cluster may be
- *   split.
+ * Decides the state of a server that exists in HAProxy but that no member announces.
+ * - The server is kept until this agent has joined the cluster and read the pool's lists.
+ * - It is also kept while fewer than half of HAProxy's servers are announced, because there may be a
+ *   network partition.
  * - Otherwise it is drained and removed after `GRACE_PERIOD_MS`, unless it is the last server in
- *   traffic.
- * - A server that has been down gets no grace period, because another program may have its address.
+ *   rotation.
+ * - A server that has been down gets no grace period, because another program may have taken over its
+ *   address.
  */
 function decideUnclaimed(server: Readonly<Server>, context: DecisionContext): Decision {
   const { nowMs, joinedAtMs, wasMemberKnown, halfClaimedAtMs, othersServing, unreadList } = context
   if (server.drainingSinceMs !== undefined) return drainAndRemove(server, context, 'unclaimed-leaves')
-  // A server that was drained when this agent started counts as not proven. It stays drained.
+  // A server that was already drained when this agent started has `isProven` set to false, so it stays
+  // drained.
   const state = server.isProven ? 'ready' : 'drain'
   if (unreadList !== undefined) return keep(state, { code: 'unclaimed-unread', list: unreadList })
   const { downSinceMs, lastDownMs = Number.NEGATIVE_INFINITY, livenessSinceMs } = server
   const hadBreak = downSinceMs !== undefined || lastDownMs >= livenessSinceMs
-  // Before the first join, this host's own network may be down. That must not empty the pool.
+  // Before the first join, servers may only look down because this host's own network is down, and that
+  // must not empty the pool.
   if (hadBreak && (joinedAtMs !== undefined || context.announcedServing > 0))
     return drainAndRemove(server, context, 'unclaimed-leaves')
   if (joinedAtMs === undefined) return keep(state, { code: 'unclaimed-unjoined' })

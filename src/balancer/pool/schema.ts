@@ -1,4 +1,4 @@
-/** The setting `balancer.pools.NAME.from`. It has one key for each provider. */
+/** The schema of the `balancer.pools.NAME.from` setting, which has one key for each provider. */
 import * as z from 'zod'
 import { DOWN_AFTER_MS } from '../../base/tools/index.ts'
 import {
@@ -18,7 +18,10 @@ import {
 
 const registryName = line.regex(/^\w[^/]{0,254}$/, 'must be a name such as web, without a slash')
 
-/** A service of Consul or Nomad: its name, or a map with more settings. */
+/**
+ * Returns the schema for a Consul or Nomad service, which is written either as a name or as a map with
+ * further settings.
+ */
 function taggedService<T extends z.ZodRawShape>(more: T) {
   const map = settings({
     service: registryName.describe('The name of the service.'),
@@ -117,7 +120,8 @@ export const from = settings({
       name => !name.includes('*'),
       'must be one file; patterns with * are not supported. To join files: jq -s add *.json',
     )
-    // Half of a YAML file is valid YAML, so a file that is being written would lose servers.
+    // YAML is refused because a partly written YAML file is still valid, so reading it during a write
+    // would drop servers.
     .refine(name => !/\.ya?ml$/.test(name), 'must be JSON; YAML is not supported')
     .optional()
     .describe("Reads the servers from a JSON file in Prometheus's `file_sd` format."),
@@ -227,8 +231,8 @@ export const from = settings({
 export type From = z.output<typeof from>
 
 /**
- * Returns the keys in `from` that name an orchestrator, which runs the pool's servers and can scale
- * them.
+ * Returns the keys in a pool's `from` setting that refer to an orchestrator, which runs the pool's
+ * servers and can scale them.
  */
 export function orchestratorsIn(given: From | null | undefined): string[] {
   const orchestrators = Object.keys(given ?? {}).filter(key =>
@@ -237,7 +241,7 @@ export function orchestratorsIn(given: From | null | undefined): string[] {
   return given?.consul?.nomad_job === undefined ? orchestrators : [...orchestrators, 'consul']
 }
 
-/** The setting `balancer.pools.NAME.scale`. */
+/** The schema of the `balancer.pools.NAME.scale` setting. */
 export const poolScale = settings({
   ...replicaLimits,
   concurrency: replicaConcurrency.describe(

@@ -1,4 +1,4 @@
-/** The sentences for the state of a server, and for outlier detection. */
+/** The messages that explain a server's state and the findings of outlier detection. */
 import { age, count, ifKnown, say, type Sentences, share, shell, utc } from '../../base/tools/index.ts'
 import type { Detection, Reason } from './index.ts'
 
@@ -72,7 +72,7 @@ export const SERVER_REASONS: Sentences<Reason> = {
   'not-placed': 'not added to HAProxy yet',
 }
 
-/** Explains a fault that outlier detection sees. */
+/** The messages for the problems that outlier detection reports. */
 export const DETECTIONS: Sentences<Detection, 'detector'> = {
   flapping: ({ server, forMs }) => say`${server} failed too often; traffic resumes in ${age(forMs)}`,
   outlier: ({ server, pool, cause, isEjected, isConfirmed }) => {

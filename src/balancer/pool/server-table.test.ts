@@ -5,7 +5,10 @@ import { type MemberStates, ServerTable } from './server-table.ts'
 const era = { nowMs: 1_000, joinedAtMs: 0, drainTimeoutMs: 30_000 }
 const found = (name: string, port = 3000) => ({ pool: 'web', name, ip: '10.0.0.2', port, weight: 1 })
 
-/** Decides about a server that was found in HAProxy, once the cluster can be asked. */
+/**
+ * Returns the liveness and target state of a server that was found in HAProxy at startup, once the
+ * members' states are known.
+ */
 function fateOf(name: string, port: number, members: MemberStates): string {
   const table = new ServerTable(() => false)
   table.adopt(found(name, port), 0)
@@ -58,8 +61,8 @@ test('a dead server that an operator readmits returns only if it answers the nex
 })
 
 /**
- * Three servers take traffic in HAProxy, and members announce some. @returns their target states
- * after 61 s
+ * Starts with three servers in rotation in HAProxy, of which members announce those in `claimed`.
+ * @returns the target states of the three servers after 61 s
  */
 function afterAMinute(claimed: readonly string[]): string[] {
   const table = new ServerTable(() => false)
@@ -167,7 +170,10 @@ test('a failed check counts only if the server should take traffic, not during a
   expect([look('ready', false), look('ready', false), look('ready', true)]).toEqual([1, 1, 1])
 })
 
-/** Returns a function that tells the table the news about one server, and returns its target state. */
+/**
+ * Returns a function that reports the current state of one server to a table, and returns the server's
+ * resulting target state.
+ */
 function oneServer() {
   const table = new ServerTable(() => false)
   const { ip, port, weight } = found('web-1')

@@ -13,52 +13,72 @@ import {
   type WantedServer,
 } from './server.ts'
 
-/** Maps a member's name to its state, which tells why a server is no longer announced. */
+/** Maps each member's name to its state. The state explains why a server is no longer announced. */
 export type MemberStates = ReadonlyMap<string, 'alive' | 'failed' | 'left' | 'reaped'>
 
-/** Describes a pool that takes servers from lists, such as a file. */
+/** The state of the server lists, such as files, from which a pool gets its servers. */
 export interface PoolLists {
-  /** True if members of the cluster can have servers in the pool, too. */
+  /** True if cluster members can also have servers in the pool. */
   readonly hasCluster: boolean
   /** The name of a list that this agent has not read yet. Undefined if all lists have been read. */
   readonly unread: string | undefined
-  /** Maps each list that cannot be read now to the time of its first failure. */
+  /** Maps each list that currently can't be read to the time of its first failed read. */
   readonly failing?: ReadonlyMap<string, number>
 }
 
 /** The values of `liveness` that lead to a server's removal, unless its member announces it again. */
 const FINAL_LIVENESS: ReadonlySet<string> = new Set(['left', 'withdrawn', 'reaped', 'unlisted'])
 
-/** The result of one decision about all servers. */
+/** The result of deciding the state of all servers. */
 export interface Decided {
-  /** The servers with their decisions. They are copies, which the table does not change later. */
+  /**
+   * The servers with their decisions. They are copies, so later changes to the table don't affect them.
+   */
   readonly servers: readonly Readonly<Server>[]
   /** Servers that were just removed from the table. HAProxy must put them into maintenance. */
   readonly removed: readonly Readonly<Server>[]
-  /** The time of the next decision even if nothing happens, in ms of the clock. It may be infinite. */
+  /**
+   * The clock time at which to decide again even if nothing happens, in milliseconds. It is infinite if
+   * there is no such time.
+   */
   readonly recheckAtMs: number
 }
 
-/** Stores the state of all servers in the cluster and HAProxy, and decides which get traffic. */
+/**
+ * Tracks the state of every server, both in the cluster and in HAProxy, and decides which servers are
+ * in rotation.
+ */
 export class ServerTable {
   readonly outlierDetection = new OutlierDetection()
-  /** The lists of each pool that takes servers from lists. Other pools have only servers of members. */
+  /**
+   * The state of the server lists, for each pool that uses any. All other pools get their servers only
+   * from cluster members.
+   */
   lists: ReadonlyMap<string, PoolLists> = new Map()
-  /** Finds the line of a user's template that has a server with `disabled`. */
+  /** Returns the location at which the user's template marks a server as `disabled`, if it does. */
   disabledAt: ((server: WantedServer) => string | undefined) | undefined
-  /** Tells whether the pool's `allow_servers` has the server. No other server enters the table, or stays in it. */
+  /**
+   * Returns true if the pool's `allow_servers` includes the server. Servers that aren't allowed are
+   * never added to the table, and are removed if they are already in it.
+   */
   isAllowed: (server: WantedServer) => boolean = () => true
-  /** The pools with news since the last decision about all pools, and those whose decision waits for a time. */
+  /**
+   * The pools that have changed since the last decision that covered all pools, plus the pools that
+   * have a decision due at a later time.
+   */
   readonly changedPools = new Set<string>()
   readonly #probesPlain: (pool: string) => boolean
   readonly #servers = new Map<string, Server>()
-  /** The keys of the servers adopted from a former agent that no member or list has claimed yet. */
+  /**
+   * The keys of the servers that were adopted from the previous agent, and that no member or list has
+   * claimed yet.
+   */
   readonly #neverClaimedKeys = new Set<string>()
   #adoptedCount = 0
-  /** The time at which half of the adopted servers had been claimed, in ms of the clock. */
+  /** The clock time by which half of the adopted servers had been claimed, in milliseconds. */
   #halfClaimedAtMs: number | undefined
 
-  /** @param probesPlain whether this agent probes new `plain` servers of a pool */
+  /** @param probesPlain Returns true if this agent probes new `plain` servers in the given pool. */
   constructor(probesPlain: (pool: string) => boolean) {
     this.#probesPlain = probesPlain
   }
@@ -71,7 +91,10 @@ export class ServerTable {
     return this.#servers.get(key)
   }
 
-  /** @param pools default: all. The same holds for the methods below */
+  /**
+   * Returns the servers in the given pools. Here and in the methods below, omitting `pools` selects all
+   * pools.
+   */
   all(pools?: ReadonlySet<string>): Server[] {
     const all = [...this.#servers.values()]
     return pools === undefined ? all : all.filter(({ wanted }) => pools.has(wanted.pool))
@@ -82,15 +105,15 @@ export class ServerTable {
   }
 
   /**
-   * True if the pool takes servers only from lists, and all lists have been read. So all its servers are
-   * known.
+   * Returns true if all of a pool's servers are known, because the pool gets its servers only from
+   * lists and every list has been read.
    */
   isFullyListed(pool: string): boolean {
     const lists = this.lists.get(pool)
     return lists !== undefined && !lists.hasCluster && lists.unread === undefined
   }
 
-  /** Adopts a server that a former agent has left in HAProxy or in a file. */
+  /** Adopts a server that the previous agent left in HAProxy or in a file. */
   adopt(found: Pick<WantedServer, 'pool' | 'name' | 'ip' | 'port' | 'weight'>, nowMs: number): void {
     const wanted: WantedServer = { ...found, host: found.name, state: 'plain', liveness: 'alive' }
     const server: Server = { ...newServer(wanted, nowMs), liveness: 'unclaimed', isProven: true }
@@ -100,8 +123,8 @@ export class ServerTable {
   }
 
   /**
-   * Updates the announced servers. If a known server is missing in `wanted`, its member's state in
-   * `members` gives the reason.
+   * Updates the table with the currently announced servers. If a known server is missing from `wanted`,
+   * its member's state in `members` determines the reason.
    */
   update(wanted: readonly WantedServer[], members: MemberStates | undefined, nowMs: number): void {
     const announced = new Map<string, WantedServer>()
@@ -118,8 +141,9 @@ export class ServerTable {
   }
 
   /**
-   * Updates the table to the state of the servers in HAProxy.
-   * @returns servers that should be in traffic, and whose checks have begun to fail or to pass
+   * Updates the table with the state of the servers in HAProxy.
+   * @returns The servers that should be in rotation and whose health checks have just started failing
+   *   or passing.
    */
   observe(
     find: (server: Server) => ObservedServer | undefined,
@@ -133,8 +157,8 @@ export class ServerTable {
     for (const server of all) {
       const before = server.observed
       const now = find(server)
-      const isDown = now?.isUp === false && now.admin !== 'maint' // in maintenance, `isUp` is false
-      // If a withdrawn server has failed, `#setLiveness` has already called `recordFailure`.
+      const isDown = now?.isUp === false && now.admin !== 'maint' // `isUp` is always false in maintenance.
+      // Skip withdrawn servers, because `#setLiveness` has already called `recordFailure` for them.
       const hasFailed = isDown && isInTraffic(server) && server.liveness !== 'withdrawn'
       if (hasFailed && !this.outlierDetection.isBusy(server.key)) failed.push(server)
       const isReady = server.decision.targetState === 'ready' && now?.admin === 'ready'
@@ -144,7 +168,7 @@ export class ServerTable {
       }
       server.observed = now
       server.downSinceMs = isDown ? (server.downSinceMs ?? nowMs) : undefined
-      // A new server can be down until its first check. That is no break.
+      // A new server can be down until its first health check, which doesn't count as an outage.
       const isBreak =
         before?.isUp === true || server.lastDownMs !== undefined || server.liveness === 'failed'
       if (isDown && server.isProven && isBreak) server.lastDownMs = nowMs
@@ -193,7 +217,8 @@ export class ServerTable {
       const owner = owners.get(server.endpoint)
       const mayEject = (ejectionsLeftByPool.get(pool) ?? 0) > 0
       const outlier = this.outlierDetection.outliersOf(pool)?.verdictOf(server.key)
-      // HAProxy does not check a server in maintenance, so it would not see a break.
+      // HAProxy doesn't check a server in maintenance and wouldn't notice an outage, so treat the
+      // server as having been down.
       if (outlier?.isEjected && outlier.isConfirmed) server.lastDownMs = nowMs
       const decision = decide(server, {
         isRefused: !this.isAllowed(server.wanted),
@@ -222,7 +247,7 @@ export class ServerTable {
       recheckAtMs = Math.min(recheckAtMs, decision.recheckAtMs ?? recheckAtMs)
       if (decision.recheckAtMs !== undefined) this.changedPools.add(pool)
       if (decision.isRemoved === true) removed.push(server)
-      // For the decisions about the next servers, this one no longer counts as serving.
+      // Don't count this server as serving when deciding about the remaining servers.
       if (wasServing && decision.targetState !== 'ready') add(serving, pool, -1)
     }
     for (const { key, wanted } of removed) {
@@ -233,7 +258,10 @@ export class ServerTable {
     return { servers: this.snapshot(pools), removed, recheckAtMs }
   }
 
-  /** Tells whether a server needs probes: it has not passed one yet, has failed, or is readmitted. */
+  /**
+   * Returns true if a server needs to be probed, because it hasn't passed a probe yet, its liveness is
+   * `failed`, or an operator has readmitted it.
+   */
   needsProbe(key: string): boolean {
     const server = this.#servers.get(key)
     return (
@@ -241,7 +269,10 @@ export class ServerTable {
     )
   }
 
-  /** @returns whether the probe's result may change a decision */
+  /**
+   * Records the result of a probe.
+   * @returns True if the result may change a decision.
+   */
   recordProbe(key: string, isGood: boolean): boolean {
     const server = this.#servers.get(key)
     if (server === undefined) return false
@@ -260,8 +291,8 @@ export class ServerTable {
   }
 
   /**
-   * Lets a failed member's server return to traffic if it passes a probe now. An operator has confirmed
-   * that the address still belongs to this server, not to an untrusted peer.
+   * Lets a failed member's server return to rotation if it passes its next probe. This is called when
+   * an operator confirms that the address still belongs to this server, and not to an untrusted host.
    */
   readmit(pool: string, endpoint: string): void {
     const server = this.get(pool, endpoint)
@@ -270,7 +301,8 @@ export class ServerTable {
 
   #updateAnnounced(key: string, wanted: WantedServer, nowMs: number): void {
     const server = this.#servers.get(key)
-    // Gossip can be a recording. So a member comes, or comes back, only when it has answered a ping.
+    // Gossip messages can be replayed, so a member's servers are added or restored only after the
+    // member has responded to a ping.
     const isUnconfirmed = wanted.agent === 'silent' || wanted.agent === 'gone'
     if (server === undefined) {
       if (FINAL_LIVENESS.has(wanted.liveness) || isUnconfirmed || !this.isAllowed(wanted)) return
@@ -289,14 +321,17 @@ export class ServerTable {
     server.wanted = wanted
   }
 
-  /** A pool also changes if the address of its server now belongs to a server of another pool. */
+  /**
+   * Marks a pool as changed if the address of one of its non-alive servers now belongs to an alive
+   * server, which may be in another pool.
+   */
   #markTakenAddresses(): void {
     const owners = this.#aliveOwners()
     for (const { liveness, endpoint, wanted } of this.#servers.values())
       if (liveness !== 'alive' && owners.has(endpoint)) this.changedPools.add(wanted.pool)
   }
 
-  /** Sets the liveness of a server that is not announced, from the state of its member. */
+  /** Sets the liveness of a server that is no longer announced, based on the state of its member. */
   #updateMissing(server: Server, members: MemberStates | undefined, nowMs: number): void {
     if (FINAL_LIVENESS.has(server.liveness)) return
     const { wanted } = server
@@ -323,7 +358,7 @@ export class ServerTable {
       const server = this.#servers.get(key)
       if (server?.liveness === 'unclaimed') continue
       this.#neverClaimedKeys.delete(key)
-      // Only the servers of members tell whether the cluster is split.
+      // Count only members' servers, because only they indicate whether there is a network partition.
       const isOfMember =
         server !== undefined && server.liveness !== 'unlisted' && !isListed(server.wanted)
       if (!isOfMember) this.#adoptedCount--
@@ -331,8 +366,9 @@ export class ServerTable {
   }
 
   /**
-   * True if the server's list cannot be read now, and the server was down during this outage. The outage
-   * counts from `DETECTION_MS` before the first failed read, because Muster notices it late.
+   * Returns true if the server's list currently can't be read, and the server was down during that
+   * outage. The outage is assumed to have started `DETECTION_MS` before the first failed read, because
+   * Muster notices it with a delay.
    */
   #isDoubted({ wanted: { pool, source }, lastDownMs }: Server): boolean {
     if (lastDownMs === undefined || source?.list === undefined) return false
@@ -340,21 +376,24 @@ export class ServerTable {
     return sinceMs !== undefined && lastDownMs > sinceMs - DETECTION_MS
   }
 
-  /** Maps the `ip:port` of each server of an alive member to the server's name. Covers all pools. */
+  /** Maps the `ip:port` of every server with an alive member to the server's name, across all pools. */
   #aliveOwners(): Map<string, string> {
     const alive = this.all().filter(({ liveness, wanted }) => liveness === 'alive' && !isListed(wanted))
     return new Map(alive.map(({ endpoint, wanted }) => [endpoint, wanted.name]))
   }
 }
 
-/** Returns the `poolMemberKey` of each server that will take traffic soon. */
+/** Returns the `poolMemberKey` of each server that will soon be in rotation. */
 function membersWithNewServersIn(servers: readonly Server[]): Set<string> {
   const isNew = (server: Server) =>
     !isServing(server) && server.liveness === 'alive' && server.wanted.state !== 'draining'
   return new Set(servers.filter(isNew).map(poolMemberKey))
 }
 
-/** Returns how many flapping servers of each pool may be ejected at once: a third, at least one. */
+/**
+ * Computes how many flapping servers may be ejected at once in each pool: a third of the pool, but at
+ * least one.
+ */
 function ejectionsMaxOf(servers: readonly Server[]): Map<string, number> {
   const sizes = [...countByPool(servers, () => true)]
   return new Map(sizes.map(([pool, size]) => [pool, Math.max(1, Math.floor(size / 3))]))
@@ -367,8 +406,8 @@ function countByPool(servers: readonly Server[], matches: (server: Server) => bo
 }
 
 /**
- * Chooses between two members that announce the same endpoint: the alive one if only one is
- * alive, else the previous owner, else the first.
+ * Chooses between two members that announce the same endpoint. If only one of them is alive, it wins.
+ * Otherwise the previous owner wins, or else `first`.
  */
 function ownerOf(
   first: WantedServer | undefined,
@@ -381,7 +420,7 @@ function ownerOf(
   return previousOwner === second.name ? second : first
 }
 
-/** Compares the fields that move traffic. */
+/** Returns true if two announcements agree on the fields that affect where traffic goes. */
 function isSameAnnouncement(a: WantedServer, b: WantedServer): boolean {
   return (
     a.state === b.state &&
@@ -394,15 +433,17 @@ function isSameAnnouncement(a: WantedServer, b: WantedServer): boolean {
 function forgetDeath(server: Server): void {
   server.decision = { targetState: 'maint', reason: server.decision.reason }
   server.lastDownMs = undefined
-  server.checksFail = false // otherwise it would begin as down, which is the next break
+  server.checksFail = false // Otherwise the server would start as down, which would count as another outage.
 }
 
+/** Returns true if the server currently gets requests and the latest decision keeps it `ready`. */
 function isInTraffic(server: Server): boolean {
   return isServing(server) && server.decision.targetState === 'ready'
 }
 
 function poolMemberKey({ wanted }: Server): string {
-  return `${wanted.pool} ${wanted.host}` // `host` is the member's name, `name` can contain a port
+  // Use `host`, which is the member's name, because `name` can include a port.
+  return `${wanted.pool} ${wanted.host}`
 }
 
 function add(counts: Map<string, number>, key: string, change: number): void {

@@ -4,8 +4,8 @@ import type { Reason } from './reason.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 
 /**
- * A server's wanted state in HAProxy. `entering`: the server gets no traffic until a probe
- * succeeds. Probes come from this agent, checks from HAProxy.
+ * The desired state of a server in HAProxy. An `entering` server gets no traffic until it passes a
+ * probe. Probes are sent by this agent, whereas health checks are sent by HAProxy.
  */
 export type TargetState = 'ready' | 'entering' | 'drain' | 'maint'
 
@@ -13,64 +13,76 @@ export type TargetState = 'ready' | 'entering' | 'drain' | 'maint'
 export interface Decision {
   readonly targetState: TargetState
   readonly reason: Reason
-  /** The server is deleted from the table, and its slot in HAProxy becomes free. */
+  /** True if the server is to be deleted from the table, which frees its slot in HAProxy. */
   readonly isRemoved?: boolean
-  /** The time of the next decision even if nothing happens, in ms of the clock. */
+  /** The clock time at which to decide again even if nothing happens, in milliseconds. */
   readonly recheckAtMs?: number
   /**
-   * True if the server stays out of traffic because another program may have its address. The server
-   * returns only after its member's agent is back, and after it has passed a probe.
+   * True if the server stays out of rotation because another program may have taken over its address.
+   * It returns only after its member's agent is back and it has passed a probe.
    */
   readonly isDead?: boolean
-  /** The server is draining and will be removed when it has no requests left. */
+  /** True if the server is draining, and will be removed once it has no requests left. */
   readonly isLeaving?: boolean
 }
 
 /**
- * The state of a server's member in the cluster. A server without a member is `alive` while it is in a
- * list.
- * - `failed`: the server may still work, so HAProxy's checks decide
- * - `withdrawn`: the member is alive, but no longer announces the server
- * - `reaped`: the cluster has deleted the member
- * - `unlisted`: no provider of the pool lists the server any more
+ * The state of a server's member in the cluster. A server without a member is `alive` as long as it is
+ * in a server list.
+ * - `failed`: the member stopped responding. The server may still work, so HAProxy's health checks
+ *   decide.
+ * - `withdrawn`: the member is alive, but no longer announces the server.
+ * - `reaped`: the member was removed from the cluster's member list.
+ * - `unlisted`: none of the pool's providers lists the server anymore.
  */
 export type Liveness = 'alive' | 'failed' | 'left' | 'withdrawn' | 'reaped' | 'unlisted'
 
-/** Says where a server comes from. */
+/** Where a server comes from. */
 export interface Source {
   /** For example `cluster`, `docker` or `file`. */
   readonly provider: string
   /**
-   * The list's name for people, such as the path of a file. Undefined if the server belongs to a member.
+   * The server list's display name, such as the path of a file. Undefined if the server belongs to a
+   * member.
    */
   readonly list?: string | undefined
 }
 
-/** A server as its provider gives it. The values are untrusted input: check them with `refusalOf`. */
+/**
+ * A server as reported by its provider. The values are untrusted input, so validate them with
+ * `refusalOf`.
+ */
 export interface WantedServer {
   readonly pool: string
   /** The member's name, or `member:port` if the member has several servers in the pool. */
   readonly name: string
-  /** The member's name, or the host of a listed server. Never with a port. */
+  /** The member's name, or the host of a server from a list. It never includes a port. */
   readonly host: string
   readonly ip: string
   readonly port: number
-  /** 0 to 256. With 0, the server gets no new clients. */
+  /** The server's weight, from 0 to 256. A server with weight 0 gets no new clients. */
   readonly weight: number
-  /** `plain`: the member runs only Serf, so only checks tell whether the server is ready. */
+  /**
+   * The announced state. `plain` means that the member runs only Serf, so only health checks show
+   * whether the server is ready.
+   */
   readonly state: 'ready' | 'draining' | 'plain'
-  /** Why the server is drained. Undefined if its own member drains it. */
+  /** Why the server is being drained. Undefined if its own member is draining it. */
   readonly drain?: Reason
   readonly liveness: Liveness
   /**
-   * The result of the balancer's own pings to the member's agent. Undefined if the pings prove nothing.
-   * - `silent`: the agent has not answered since the member has joined or failed
-   * - `gone`: the agent was the main process of a container, and its port refuses pings
+   * The result of this load balancer's pings to the member's agent, or undefined if the pings are
+   * inconclusive.
+   * - `silent`: the agent hasn't responded since the member joined or failed.
+   * - `gone`: the agent was the main process of a container, and its port now refuses pings.
    */
   readonly agent?: 'answers' | 'silent' | 'gone' | undefined
-  /** The server's host has missed a deploy. The server gets traffic only as the last resort. */
+  /** True if the server's host missed a deploy. The server then gets traffic only as a last resort. */
   readonly isOutdated?: boolean | undefined
-  /** The server's list gives it a lower priority. The server gets traffic only as the last resort. */
+  /**
+   * True if the server has a lower priority in its server list. It then gets traffic only as a last
+   * resort.
+   */
   readonly isBackup?: boolean | undefined
   /** True if the server is a container that is in the pool only because of its labels. */
   readonly isLabeled?: boolean | undefined
@@ -83,56 +95,83 @@ export interface WantedServer {
 /** HAProxy's administrative states of a server. */
 export type Admin = 'ready' | 'drain' | 'maint'
 
-/** A server as HAProxy has it. */
+/** A server's current state in HAProxy. */
 export interface ObservedServer {
   readonly ip: string
   readonly port: number
   readonly weight: number
   readonly admin: Admin
-  /** The server's checks pass, or it has none. Always false in maintenance. */
+  /** True if the server passes its health checks or has none. Always false in maintenance. */
   readonly isUp: boolean
   readonly isChecked: boolean
-  /** True if HAProxy has started a check, and the server has not answered it yet. */
+  /** True if HAProxy has started a health check to which the server hasn't responded yet. */
   readonly isChecking?: boolean
-  /** Running and queued requests and tunnels. Undefined unless HAProxy's statistics were read. */
+  /**
+   * The number of requests and tunnels that are in progress or queued. Undefined unless HAProxy's
+   * statistics were read.
+   */
   readonly sessions?: number
 }
 
-/** A pool's server: as announced (`wanted`), as HAProxy has it (`observed`), and the decision. */
+/**
+ * A server in a pool. It combines what was announced (`wanted`), its state in HAProxy (`observed`), and
+ * the decision about it.
+ */
 export interface Server {
-  /** Pool and endpoint. */
+  /** The pool name and the endpoint, as combined by `serverKey`. */
   readonly key: string
-  /** `ip:port`. Identifies the server in HAProxy. Another member can take over this address. */
+  /** The `ip:port` that identifies the server in HAProxy. Another member can take over this address. */
   readonly endpoint: string
   wanted: WantedServer
   /** Undefined if the server is not in HAProxy. */
   observed: ObservedServer | undefined
   decision: Decision
-  /** The weight for HAProxy. Differs from the announced one if a server of the pool is slow. */
+  /**
+   * The weight to set in HAProxy. It differs from the announced weight if any server in the pool is
+   * slow.
+   */
   weight: number
-  /** `unclaimed`: the server is in HAProxy, but not announced, and its member is unknown. */
+  /**
+   * The state of the server's member. `unclaimed` means that the server is in HAProxy, but it isn't
+   * announced and its member is unknown.
+   */
   liveness: Liveness | 'unclaimed'
   livenessSinceMs: number
-  /** A probe by this agent has succeeded, or for a `plain` server, a check by HAProxy. */
+  /**
+   * True once the server has passed a probe from this agent or, if it is a `plain` server, a health
+   * check from HAProxy.
+   */
   isProven: boolean
-  /** The last check has failed. Maintenance does not change this. */
+  /**
+   * True if the last health check failed. The value is left unchanged while the server is in
+   * maintenance.
+   */
   checksFail: boolean
-  /** How often checks have taken the server out of traffic. Failures during a drain do not count. */
+  /**
+   * How many times health checks have taken the server out of rotation. Failures during a drain don't
+   * count.
+   */
   downs: number
-  /** The time at which checks began to fail, in ms of the clock. Undefined if they pass, or in maintenance. */
+  /**
+   * The clock time at which the health checks started failing, in milliseconds. Undefined while they
+   * pass, and in maintenance.
+   */
   downSinceMs: number | undefined
   /**
    * The last time at which the server was seen down. It is set only for a server that has worked before.
    * It is cleared when the agent of the server's member comes back.
    */
   lastDownMs: number | undefined
-  /** Start of the drain that precedes the server's removal, ms of the clock. */
+  /** The clock time at which the drain before the server's removal started, in milliseconds. */
   drainingSinceMs: number | undefined
-  /** The server's address in HAProxy, set only if HAProxy does not check the server. */
+  /** The server's address in HAProxy. It is set only if HAProxy has no health check for the server. */
   uncheckedAddress: { readonly ip: string; readonly port: number } | undefined
-  /** How many probes of this agent have failed in a row. */
+  /** The number of consecutive probes from this agent that have failed. */
   failedProbes: number
-  /** An operator has readmitted this dead server. The next probe decides whether it returns. */
+  /**
+   * True if an operator has readmitted this dead server. The next probe decides whether it returns to
+   * rotation.
+   */
   isReadmitted: boolean
 }
 
@@ -176,22 +215,25 @@ export function isListed({ source }: Pick<WantedServer, 'source'>): boolean {
   return source?.list !== undefined
 }
 
-/** Tells whether the server took traffic when HAProxy was last observed. */
+/** Returns true if the server was in rotation when HAProxy was last observed. */
 export function isServing({ observed }: Server): boolean {
   return observed?.admin === 'ready' && observed.isUp
 }
 
-/** @param endpoint `ip:port` */
+/** Returns the key that identifies a server, given its pool and its `ip:port`. */
 export function serverKey(pool: string, endpoint: string): string {
   return `${pool} ${endpoint}`
 }
 
-/** Server names that HAProxy accepts. They contain nothing that ends a word or a line. */
+/**
+ * Matches the server names that HAProxy accepts. Such a name can't contain a character that would end a
+ * word or a line.
+ */
 export const SERVER_NAME = /^[A-Za-z0-9_.:-]{1,64}$/
 
 /**
- * The name of a pool that never has servers. It gets the requests for a host name if labels are allowed
- * to use that name, but no container serves it now.
+ * The name of a special pool that never has servers. It receives the requests for a domain that
+ * container labels are allowed to use, but that no container currently serves.
  */
 export const NO_SITE_POOL = 'muster-no-site'
 
@@ -202,8 +244,9 @@ export function poolOf(backend: string): string {
 }
 
 /**
- * Returns why a server must not be used, or undefined if it is valid. Its values get into
- * HAProxy's file and commands, where a newline would begin another command.
+ * Returns the reason why a server must not be used, or undefined if it is valid. Validation is
+ * essential because the values end up in HAProxy's configuration and runtime commands, where a newline
+ * would start another command.
  */
 export function refusalOf(server: Omit<WantedServer, 'state' | 'liveness'>): string | undefined {
   if (!SERVER_NAME.test(server.name)) return 'its name is not a valid server name'
@@ -215,7 +258,10 @@ export function refusalOf(server: Omit<WantedServer, 'state' | 'liveness'>): str
   return undefined
 }
 
-/** Returns a function that tells whether `allow_servers` of a pool has the address of a server. */
+/**
+ * Returns a predicate that tests whether a server's IP address is allowed by its pool's `allow_servers`
+ * setting.
+ */
 export function allowedIn(
   pools: Readonly<Record<string, { readonly allow_servers: readonly string[] | null }>>,
 ): (server: Pick<WantedServer, 'pool' | 'ip'>) => boolean {
@@ -230,8 +276,8 @@ function isInteger(value: number, min: number, max: number): boolean {
 }
 
 /**
- * The time without a request after which a sticky client counts as gone. Muster cannot see the
- * application's sessions. Stick tables, Tomcat and many other servers forget a client after the same
- * time.
+ * How long a client with a sticky session can go without a request before it counts as gone. Muster
+ * can't see the application's sessions, so it uses the same timeout as stick tables, Tomcat and many
+ * other servers.
  */
 export const STICKY_SESSION_MS = 1_800_000

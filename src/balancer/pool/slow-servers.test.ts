@@ -5,7 +5,10 @@ import { SlowServers, type SpeedSample, scaledWeights } from './slow-servers.ts'
 let nowMs = 0
 const later = () => (nowMs += 5_000)
 
-/** Takes samples of the servers of one pool, with `perLook` requests each in between. */
+/**
+ * Takes `times + 1` samples of one pool's servers. Each server gets `perLook` requests between two
+ * samples.
+ */
 function looks(slow: SlowServers, times: number, responsesMs: readonly number[], perLook = 100): void {
   for (let look = 0; look <= times; look++)
     slow.sample(

@@ -3,9 +3,9 @@ import { groupBy } from '../../base/tools/index.ts'
 export interface SpeedSample {
   readonly key: string
   readonly pool: string
-  /** Average response time of the last 1024 responses, ms. */
+  /** The average response time of the last 1024 responses, in milliseconds. */
   readonly responseMs: number
-  /** Average response time since the last sample, ms. Undefined if it is not known. */
+  /** The average response time since the last sample in milliseconds, or undefined if it is unknown. */
   readonly recentMs?: number | undefined
   /** Number of requests since the last sample. */
   readonly requests: number
@@ -13,22 +13,26 @@ export interface SpeedSample {
 
 const COMPARE_EVERY_MS = 5_000
 /**
- * After this many slow results in a row, a server's traffic is halved. After this many good results, it
- * is doubled again.
+ * The number of consecutive slow results after which a server's traffic is halved. The same number of
+ * good results doubles it again.
  */
 const SAMPLES_IN_A_ROW = 3
 const SHARE_MIN = 0.25
 /** The minimum number of new requests that a server needs to be compared with its pool. */
 const REQUESTS_MIN = 20
 /**
- * The minimum number of servers for a comparison. If two servers differ, it is unclear which is normal.
+ * The minimum number of servers for a comparison. With only two servers, it would be unclear which one
+ * is normal.
  */
 const SERVERS_MIN = 3
-/** A slow server takes three times as long as its pool's median, and at least 50 ms longer. */
+/**
+ * A server is slow if its response time is more than three times its pool's median, and also more than
+ * 50 ms above the median.
+ */
 const SLOW_RATIO = 3
 const SLOW_MS = 50
-const GOOD_RATIO = 1.5 // a sample between both ratios is neither slow nor good
-const ROUNDING_MS = 1 // HAProxy gives response times in whole milliseconds
+const GOOD_RATIO = 1.5 // A result between the two ratios is neither slow nor good.
+const ROUNDING_MS = 1 // HAProxy reports response times in whole milliseconds.
 
 interface History {
   /** Requests since the server was last compared. */
@@ -41,14 +45,17 @@ interface History {
 }
 
 /**
- * Gives less traffic to servers that are much slower than the others in their pool, until they
- * are fast again. At most a third of a pool's servers get less traffic.
+ * Reduces the traffic to servers that are much slower than the others in their pool, until they are
+ * fast again. At most a third of a pool's servers have their traffic reduced.
  */
 export class SlowServers {
   readonly #histories = new Map<string, History>()
   #nextComparisonMs = Number.NEGATIVE_INFINITY
 
-  /** Takes a sample of all servers that take traffic. */
+  /**
+   * Records a sample for every server in rotation, and compares the servers of each pool if a
+   * comparison is due.
+   */
   sample(samples: readonly SpeedSample[], nowMs: number): void {
     const present = new Set(samples.map(({ key }) => key))
     for (const key of this.#histories.keys()) if (!present.has(key)) this.#histories.delete(key)
@@ -68,14 +75,15 @@ export class SlowServers {
     for (const pool of groupBy(samples, sample => sample.pool).values()) this.#comparePool(pool)
   }
 
-  /** Returns the part of its usual traffic that a server gets: 1, 0.5 or 0.25. */
+  /** Returns the fraction of its usual traffic that a server gets: 1, 0.5 or 0.25. */
   shareOf(key: string): number {
     return this.#histories.get(key)?.share ?? 1
   }
 
   #comparePool(samples: readonly SpeedSample[]): void {
     if (samples.length < SERVERS_MIN) {
-      for (const { key } of samples) this.#histories.delete(key) // restores its full share
+      // This restores the server's full share of the traffic.
+      for (const { key } of samples) this.#histories.delete(key)
       return
     }
     const busy = samples.filter(sample => this.#countRequests(sample) >= REQUESTS_MIN)
@@ -85,8 +93,9 @@ export class SlowServers {
   }
 
   /**
-   * Returns a server's requests since the last comparison. A server with a reduced share gets few
-   * requests, so they add up over several comparisons until they reach `REQUESTS_MIN`.
+   * Returns a server's number of requests since the last comparison, and resets that count. A server
+   * with a reduced share gets few requests, so its count accumulates over several comparisons until it
+   * reaches `REQUESTS_MIN`.
    */
   #countRequests({ key }: SpeedSample): number {
     const history = this.#histories.get(key) as History
@@ -98,7 +107,8 @@ export class SlowServers {
   #compare(key: string, meanMs: number, medianMs: number, pool: readonly SpeedSample[]): void {
     const history = this.#histories.get(key)
     if (history === undefined) return
-    // The long average stays high for minutes after a slow time.
+    // Use the recent response time if it is lower, because the long-term average stays high for minutes
+    // after a slow period.
     const responseMs = Math.min(meanMs, history.recentMsMax ?? meanMs)
     history.recentMsMax = undefined
     const isSlow = responseMs > SLOW_RATIO * medianMs && responseMs > medianMs + SLOW_MS
@@ -123,8 +133,8 @@ export class SlowServers {
 }
 
 /**
- * The factor for all weights of a pool with a slow server. It is needed because HAProxy's weights are
- * integers.
+ * The factor by which all weights are multiplied in a pool that has a slow server. It is needed because
+ * HAProxy's weights are integers.
  */
 const SCALE = 8
 const WEIGHT_MAX = 256

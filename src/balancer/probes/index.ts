@@ -1,6 +1,7 @@
 /**
- * probes: requests a site by its public name, as a user does, and checks that one of our own load balancers saw the
- * request. `muster status`, a deploy and the load balancers all use it (docs/decisions/0076).
+ * Requests a site by its public domain, as a user would, and checks that one of the cluster's own load
+ * balancers saw the request. This module is used by `muster status`, by deploys and by the load
+ * balancers (docs/decisions/0076).
  */
 export { probeSite } from './drivers/probe-site.ts'
 export { type AskForLogs, judgeProbes, type Probe } from './judge.ts'

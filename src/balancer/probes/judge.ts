@@ -1,46 +1,64 @@
-/** Decides what a probe proves. A response counts only if one of our own load balancers has logged the request. */
+/**
+ * Decides what the result of a probe proves. A response counts only if one of the cluster's own load
+ * balancers logged the request.
+ */
 import { type Clock, sleep } from '../../base/tools/index.ts'
 import type { ProbeLog } from './responses.ts'
 
-/** One request for a site, to one of the addresses of its name. */
+/** The result of requesting a site from one of the IP addresses that its domain resolves to. */
 export interface Probe {
   readonly url: string
   readonly ip?: string | undefined
   /**
-   * - `good`: it reached us, and didn't fail. A password or an allow list may have refused it.
+   * What the probe shows about the site:
+   * - `good`: the request reached the cluster and didn't fail, although a password or an allow list may
+   *   have refused it.
    * - `bad`: every user would see an error.
-   * - `elsewhere`: another server answered it.
-   * - `blocked`: there was no connection. A firewall may let other users in.
-   * - `unclear`: it proves nothing, for example because a CDN refused it, or because DNS didn't answer.
-   * - `skipped`: the address is an IPv6 address, and the sender has no IPv6.
+   * - `elsewhere`: a server outside the cluster responded.
+   * - `blocked`: no connection could be made. A firewall may still let other users in.
+   * - `unclear`: the probe proves nothing, for example because a CDN refused it or DNS didn't respond.
+   * - `skipped`: the address is an IPv6 address, and the sender has no IPv6 connectivity.
    */
   readonly outcome: 'good' | 'bad' | 'elsewhere' | 'blocked' | 'unclear' | 'skipped'
-  /** Such as `200 OK`, or `no connection in 5 s`. */
+  /** A short description of the result, such as `200 OK` or `no connection in 5 s`. */
   readonly result: string
-  /** The last status. Undefined if no server was asked, or if there was no response. */
+  /**
+   * The HTTP status of the last response. Undefined if the request wasn't meant for an application
+   * server, or if there was no response.
+   */
   readonly status?: number | undefined
-  /** Until it is judged, a probe with a response has the texts by which an access log would show it. */
+  /**
+   * The strings by which the probe can be found in an access log. They are present only if the probe
+   * got a response, and `judgeProbes` removes them.
+   */
   readonly marks?: readonly string[] | undefined
-  /** True if one of our load balancers has logged it. */
+  /** True if one of the cluster's load balancers logged the request. */
   readonly isOurs?: boolean
 }
 
-/** Asks each load balancer which marks it has logged. It gives undefined for one that doesn't answer. */
+/**
+ * Asks every load balancer which of the marks appear in its access log. The entry is undefined for a
+ * load balancer that doesn't respond.
+ */
 export type AskForLogs = (marks: readonly string[]) => Promise<readonly (ProbeLog | undefined)[]>
 
 interface JudgeOptions {
   readonly ask: AskForLogs
   readonly clock: Clock
-  /** True if something else has shown that the sender has IPv6. */
+  /** True if the sender is already known to have IPv6 connectivity. */
   readonly hasIpv6?: boolean
 }
 
-/** HAProxy logs a request a moment after it has sent the response. */
+/**
+ * The pauses before each attempt to find the probes in the access logs. Retries are needed because
+ * HAProxy logs a request slightly after sending the response.
+ */
 const LOG_PAUSES_MS = [0, 300, 1_200]
 
 /**
- * Judges the results of `probeSite` by the access logs.
- * @returns the probes without their marks, and the addresses of the load balancers
+ * Verifies the results of `probeSite` against the load balancers' access logs, and corrects their
+ * outcomes.
+ * @returns The probes without their marks, and the IP addresses of the load balancers.
  */
 export async function judgeProbes(
   probes: readonly Probe[],
@@ -75,7 +93,8 @@ function withProof({ marks, ...probe }: Probe, isSeen: boolean, isComplete: bool
       outcome: 'unclear',
       result: `${result}, but not verified, because a load balancer is not responding or has no access log`,
     }
-  // A CDN or a proxy can redirect or refuse a probe, and still let users through.
+  // A redirect or refusal from another server is inconclusive, because a CDN or proxy can do that to a
+  // probe and still let users through.
   const isAnswer = status < 300 || status === 404
   return {
     ...probe,
@@ -85,8 +104,9 @@ function withProof({ marks, ...probe }: Probe, isSeen: boolean, isComplete: bool
 }
 
 /**
- * Judges an IPv6 address without a connection. If the IPv4 address is a load balancer's own, there is no CDN, and so
- * the IPv6 address must be a load balancer's too.
+ * Judges a probe of an IPv6 address when the sender has no IPv6 connectivity. If the site's IPv4
+ * address belongs to a load balancer, there is no CDN in front of it, so the IPv6 address must belong
+ * to a load balancer too. Other probes are returned unchanged.
  */
 function withoutIpv6(probe: Probe, all: readonly Probe[], ownIps: readonly string[]): Probe {
   const others = all.filter(other => other.url === probe.url && !isIpv6(other))

@@ -1,25 +1,31 @@
-/** Follows redirects within a site, as a browser does. Pure. */
+/** Follows redirects within a site, as a browser does. This file does no I/O itself. */
 
 export interface ResponseHead {
   readonly status: number
-  /** By their names in lower case. */
+  /** The response headers, keyed by lowercase name. */
   readonly headers: Record<string, unknown> & {
     location?: string | undefined
     'set-cookie'?: string[] | undefined
   }
 }
 
-/** "Loop Detected" (RFC 5842). It stands for the error page that a browser shows after too many redirects. */
+/**
+ * The status "Loop Detected" (RFC 5842), which stands in for the error page that a browser shows after
+ * too many redirects.
+ */
 export const LOOP_STATUS = 508
-/** The limit of the Fetch standard. */
+/** The same limit as in the Fetch standard. */
 const REDIRECTS_MAX = 20
 const COOKIES_MAX = 50
 const REDIRECTS = [301, 302, 303, 307, 308]
 
 /**
- * @param send requests a URL, with the `Cookie` header if that isn't empty. Many sites redirect once to set a cookie
- * @param follows tells whether a URL belongs to the site
- * @returns the last response and its URL. After too many redirects, its status is `LOOP_STATUS`
+ * Requests `first` and follows its redirects. Cookies are sent back, because many sites redirect once
+ * to set a cookie.
+ * @param send Requests a URL. `cookie` is the value of the `Cookie` header, or empty if there is none.
+ * @param follows Returns true if a URL belongs to the site, so that a redirect to it should be
+ *   followed.
+ * @returns The last response and its URL. After too many redirects, the status is `LOOP_STATUS`.
  */
 export async function followRedirects(
   first: URL,

@@ -1,12 +1,15 @@
 import * as z from 'zod'
 
-/** A load balancer's answer about which probes appear in its access log. */
+/** A load balancer's response that says which probes appear in its access log. */
 export const ProbeLog = z.object({
-  /** The marks that its access log has. */
+  /** The marks that were found in the access log. */
   seen: z.array(z.string().max(128)).max(64).readonly(),
-  /** False if it has no access log, or couldn't read back far enough. */
+  /** False if the load balancer has no access log, or couldn't search far enough back. */
   isComplete: z.boolean(),
-  /** The addresses of its interfaces, and the public ones that a deploy has recorded. */
+  /**
+   * The IP addresses of the load balancer's interfaces, plus the public addresses that a deploy
+   * recorded.
+   */
   ips: z.array(z.string().max(45)).max(256).readonly(),
 })
 export type ProbeLog = z.output<typeof ProbeLog>

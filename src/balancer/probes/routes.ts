@@ -5,7 +5,7 @@ import type { InternalRoutes } from '../../cluster/api/server.ts'
 export const MARK = /^[\w.:;=+/@|-]{8,128}$/
 export const MARKS_MAX = 64
 
-/** Asks for the marks that an access log has from the last `agoMs` milliseconds. */
+/** A query for which of the `marks` appeared in the access log during the last `agoMs` milliseconds. */
 export const ProbeQuery = z.object({
   marks: z.array(z.string().regex(MARK)).max(MARKS_MAX).readonly(),
   agoMs: z.int().min(0),

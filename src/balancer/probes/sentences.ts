@@ -8,9 +8,14 @@ export type SiteAlert = Probe & {
 } & (
     | {
         readonly code: 'site-down'
-        /** True if some users still get a page: from another address of the name, or from the old server of a site that is moving. */
+        /**
+         * True if some users still get a page, either from another IP address of the domain or from the
+         * old server of a site that is being migrated.
+         */
         readonly isPartial: boolean
-        /** A load balancer that answers, and to which the failover hook can send the users. */
+        /**
+         * Another load balancer that is responding, and to which the failover hook can send the users.
+         */
         readonly other?: string | undefined
       }
     | { readonly code: 'site-unverified' }

@@ -13,7 +13,10 @@ const PROBES = {
   unanswered: { ...AT, outcome: 'unclear', result: 'DNS does not answer' },
 } satisfies Record<string, Probe>
 
-/** Returns the alerts after each stage. A stage gives the same probe result for five minutes. */
+/**
+ * Returns the alerts after each stage. During a stage, every probe has the same result for five
+ * minutes.
+ */
 async function alertsAfter(
   stages: readonly (keyof typeof PROBES)[],
   { ips = ['203.0.113.1'], isComplete = true } = {},

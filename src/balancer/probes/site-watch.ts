@@ -1,21 +1,22 @@
 /**
- * Lets a load balancer probe its sites, so that `notify` and the dashboard know what `muster status` can find out.
- * Behind NAT or a firewall, a load balancer may never reach its own public address. So a failed connection is an
- * alert only for a site that it has reached before.
+ * Lets a load balancer probe its own sites, so that `notify` and the dashboard report the same problems
+ * that `muster status` would find. A load balancer behind NAT or a firewall may never be able to reach
+ * its own public address, so a failed connection counts as an outage only for a site that it has
+ * reached before.
  */
 import * as z from 'zod'
 import { type Clock, isLoopback, isPrivate, type StateFile } from '../../base/tools/index.ts'
 import { type AskForLogs, judgeProbes, type Probe } from './judge.ts'
 import type { SiteAlert } from './sentences.ts'
 
-/** The content of the state file: the URLs that this load balancer has reached. */
+/** The schema of the state file, which lists the URLs that this load balancer has reached. */
 export const WATCHED_SITES = z.array(z.string())
 
 export interface WatchedSite {
   readonly url: string
   readonly application: string
   readonly pool: string
-  /** True if its service can sleep. A probe of the page would then keep it awake. */
+  /** True if the site's service can go to sleep, in which case probing the page would keep it awake. */
   readonly mayWake: boolean
 }
 
@@ -23,19 +24,26 @@ interface SiteWatchDeps {
   readonly clock: Clock
   readonly sites: () => readonly WatchedSite[]
   readonly probe: (site: WatchedSite, all: readonly WatchedSite[]) => Promise<Probe[]>
-  /** @param agoMs the time since the probe began */
+  /**
+   * Asks the load balancers which of the marks appear in their access logs.
+   * @param agoMs The time since the probe started.
+   */
   readonly ask: (marks: readonly string[], agoMs: number) => ReturnType<AskForLogs>
   readonly file: Pick<StateFile<string[]>, 'read' | 'write'>
 }
 
 interface Watch {
   dueMs: number
-  /** The number of probes in a row that were not good. */
+  /** The number of consecutive probes that weren't good. */
   failures: number
   alerts: readonly SiteAlert[]
 }
 
-/** With many sites, the usual pause grows by `perSite`, so that the cost stays the same. */
+/**
+ * The pauses between probes of a site. The usual pause is at least `perSite` times the number of sites,
+ * so that the total cost doesn't grow with more sites. `doubtful` applies while a failure is
+ * unconfirmed, and `failing` while the site is down.
+ */
 const PAUSE_MS = { usual: 60_000, perSite: 6_000, doubtful: 5_000, failing: 20_000 }
 const FAILURES_MIN = 3
 
@@ -56,7 +64,10 @@ export class SiteWatch {
     return [...this.#watches.values()].flatMap(({ alerts }) => alerts)
   }
 
-  /** Probes the site that is due, if any is. Call it each second, after the last call has resolved. */
+  /**
+   * Probes the most overdue site, if any site is due. Call it once a second, but only after the
+   * previous call has resolved.
+   */
   async pass(): Promise<void> {
     const { clock, probe, ask } = this.#deps
     const sites = this.#deps.sites()
@@ -72,7 +83,7 @@ export class SiteWatch {
     const alerts = findAlerts(site, probes, ownIps, wasReached)
     watch.failures = alerts.length === 0 ? 0 : watch.failures + 1
     const isConfirmed = watch.failures === 0 || watch.failures >= FAILURES_MIN
-    // A probe that proves nothing doesn't end an outage, either.
+    // An inconclusive probe doesn't clear an existing outage alert.
     const isUnclear = alerts.length > 0 && !alerts.some(isDown)
     if (isConfirmed && !(isUnclear && watch.alerts.some(isDown))) watch.alerts = alerts
     const usualMs = Math.max(PAUSE_MS.usual, sites.length * PAUSE_MS.perSite)
@@ -81,7 +92,10 @@ export class SiteWatch {
     if (!wasReached && probes.some(({ isOurs }) => isOurs)) await this.#noteReached(site, sites)
   }
 
-  /** Gives each site a watch. @returns the sites that are due, the most overdue first */
+  /**
+   * Adds and removes entries in `#watches` to match `sites`.
+   * @returns The sites that are due for a probe, most overdue first.
+   */
   #follow(sites: readonly WatchedSite[], nowMs: number): WatchedSite[] {
     const urls = new Set(sites.map(({ url }) => url))
     for (const url of this.#watches.keys()) if (!urls.has(url)) this.#watches.delete(url)
@@ -95,7 +109,7 @@ export class SiteWatch {
   async #noteReached({ url }: WatchedSite, sites: readonly WatchedSite[]): Promise<void> {
     const kept = sites.flatMap(site => (this.#reached.has(site.url) ? site.url : []))
     this.#reached = new Set([...kept, url])
-    // Without the file, the next agent only has to reach the site again.
+    // Ignore write errors. Without the file, the next agent merely has to reach the site again.
     await this.#deps.file.write([...this.#reached]).catch(() => undefined)
   }
 }
@@ -108,7 +122,8 @@ function findAlerts(
 ): SiteAlert[] {
   const failed = probes.filter(({ outcome }) => outcome !== 'good' && outcome !== 'skipped')
   const works = probes.some(({ outcome }) => outcome === 'good')
-  // Behind NAT, the router itself may answer a request for its public address.
+  // Behind NAT, the router itself may respond to a request for its public address, so a response from
+  // another server proves less unless a load balancer has a public IP address.
   const hasPublicIp = ownIps.some(ip => !ip.includes(':') && !isPrivate(ip) && !isLoopback(ip))
   const isProven = ({ outcome, isOurs, ip = '' }: Probe) => {
     if (outcome === 'unclear') return false

@@ -1,10 +1,10 @@
-/** Turns the entries of a registry into servers. Pure. */
+/** Converts the entries of a registry into servers. This file does no I/O. */
 import { isIP } from 'node:net'
 import { canonicalIp, formatAddress, isMetadataAddress, quoteLine } from '../../base/tools/index.ts'
 import { SERVER_NAME, type WantedServer } from '../pool/index.ts'
 import type { Entry } from './registry.ts'
 
-/** The limit of entries in a list. A pool cannot have more server slots than this. */
+/** The maximum number of entries in a list. A pool cannot have more server slots than this. */
 export const ENTRIES_MAX = 10_000
 /**
  * Matches a host name. Its last label must not be a number, because the resolver would read `10.1` as
@@ -31,8 +31,8 @@ export function hostNamesIn(entries: readonly Entry[]): string[] {
 }
 
 /**
- * Turns each entry into a server, or into an error text in `refused`. If several entries have the same
- * address, the entry with the best state is used.
+ * Converts each entry into a server, or into an error message in `refused`. If several entries have the
+ * same address, the entry with the best state is used.
  */
 export function toServers(entries: readonly Entry[], context: EntryContext) {
   const byAddress = new Map<string, WantedServer>()
@@ -51,7 +51,10 @@ export function toServers(entries: readonly Entry[], context: EntryContext) {
   return { servers: withUniqueNames(withWeightsInRange([...byAddress.values()])), refused }
 }
 
-/** @returns the server, or a text that says why the entry cannot be a server */
+/**
+ * Converts a registry entry into a server.
+ * @returns the server, or a message that says why the entry is invalid
+ */
 function toServer(entry: Entry, context: EntryContext): WantedServer | string {
   const { pool, list, addressOf } = context
   const { port = context.port, weight = 1, state } = entry
@@ -68,7 +71,7 @@ function toServer(entry: Entry, context: EntryContext): WantedServer | string {
   if (ip === undefined || /^fe[89ab].:|^169\.254\./.test(ip)) return 'has a link-local address'
   if (isMetadataAddress(ip)) return `has ${ip}, the address of a cloud metadata service`
   const shortHost = isName && SERVER_NAME.test(`${host}:${port}`) ? host : ip
-  // The last characters tell the replicas apart.
+  // Keep the end of a long name, because the last characters are what tells replicas apart.
   const given = entry.name
     ?.replaceAll(/[^\w.:-]/g, '_')
     .slice(-58)

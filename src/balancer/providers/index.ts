@@ -1,7 +1,8 @@
 /**
- * providers: tells a balancer which servers exist. A provider returns either a complete list or
- * "unknown". So a provider that fails takes no server out of traffic. `provider.ts` has the interface,
- * and the class `Providers` runs all providers of one balancer. Each folder is one provider.
+ * Service discovery: tells a load balancer which servers exist. A provider returns either a complete
+ * list or "unknown", so a failing provider never takes a server out of rotation. `provider.ts` defines
+ * the interface, and the `Providers` class runs all of a load balancer's providers. Each subdirectory
+ * contains one provider.
  */
 import type { Starters } from './pool-providers.ts'
 import type { Registrars } from './registrar.ts'

@@ -1,6 +1,6 @@
 /**
- * Helpers for the instances of a service in Consul or Nomad. In both, instances have tags, and can be
- * removed from the list without a drain. Pure.
+ * Helpers for the instances of a service in Consul or Nomad. In both registries, instances have tags,
+ * and can be removed from the list without being drained first. This file does no I/O.
  */
 import type * as z from 'zod'
 import { quoteLine } from '../../base/tools/index.ts'
@@ -37,7 +37,7 @@ export function hasTags(
   return wanted.every(tag => tags.includes(tag))
 }
 
-/** Returns the instances of `before` that `now` lacks. */
+/** Returns the instances in `before` that are missing from `now`, compared by ID. */
 export function without<T extends RegistryInstance>(
   before: readonly T[],
   now: readonly RegistryInstance[],
@@ -51,9 +51,9 @@ export function asDraining(instances: readonly Entry[], why: string): Entry[] {
 }
 
 /**
- * Returns the lists to publish, in order. Servers that are stopped on purpose leave in two steps: the
- * first list has them as `draining`, and the second list lacks them. Without the first step, `losses.ts`
- * would keep these servers in traffic if they are the majority.
+ * Returns the lists to publish, in order. Servers that were stopped on purpose are removed in two
+ * steps: the first list marks them as `draining`, and the second list omits them. Without the first
+ * step, `losses.ts` would keep these servers in rotation if they are the majority.
  */
 export function stepsTo(list: Entries, draining: readonly Entry[]): Entries[] {
   return draining.length === 0 ? [list] : [{ ...list, entries: [...list.entries, ...draining] }, list]

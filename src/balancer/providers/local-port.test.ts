@@ -1,5 +1,8 @@
 // @module-tag system
-/** Another user of this host has taken the port of a registry that is down. */
+/**
+ * Tests that a registry's credentials don't leak when the registry is down and another local user
+ * listens on its port.
+ */
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { chownSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -15,7 +18,10 @@ import { REGISTRARS } from './index.ts'
 const OTHER_UID = 54_321
 const SECRET = 'open-sesame'
 
-/** Prints its port, and then all that its first client has sent. It greets as ZooKeeper does, if the client is no HTTP. */
+/**
+ * A script that listens as another user. It prints its port, and then everything that its first client
+ * sent. If the client doesn't speak HTTP, the script replies with ZooKeeper's handshake.
+ */
 const THIEF = `
   const [host, hides, port] = process.argv.slice(1)
   process.setuid(${OTHER_UID})
@@ -32,7 +38,10 @@ const THIEF = `
     })
   }).listen({ port: Number(port), host, ipv6Only: port > 0 }, () => console.log(server.address().port))`
 
-/** With a `port`, the thief takes only IPv6. */
+/**
+ * Starts the `THIEF` script on `host`. If `port` is given, the script listens on that port for IPv6
+ * only.
+ */
 async function startThief(host: string, { hides = false, port = 0 } = {}) {
   const thief = spawn(process.execPath, ['-e', THIEF, host, hides ? 'yes' : '', String(port)])
   const directory = mkdtempSync(join(tmpdir(), 'muster-thief-'))
@@ -70,7 +79,8 @@ test.each([
 
 test('a user who stops listening when he has the connection gets no secret', async () => {
   const { port, file, loot } = await startThief('127.0.0.1', { hides: true })
-  await register('zookeeper', `127.0.0.1:${port}`, file) // its check follows the greeting
+  // For ZooKeeper, the port's owner is checked after the handshake.
+  await register('zookeeper', `127.0.0.1:${port}`, file)
   expect(await loot()).not.toContain(SECRET)
 })
 

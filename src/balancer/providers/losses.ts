@@ -13,18 +13,19 @@ const TOGETHER_MS = 10_000
 const KEPT_MS = 60_000
 
 /**
- * Keeps servers that a list may have lost by mistake. Consul, etcd, Nomad and Kubernetes all answer with
- * an empty list after a loss of data. So if a list shrinks to less than half, the missing servers are
- * kept: as long as the list is empty, and then for 60 s. They are marked as `failed`, so HAProxy's
- * checks decide whether they get traffic. A server that was draining is never kept. Pure.
+ * Keeps servers that a list may have lost by mistake. Consul, etcd, Nomad and Kubernetes all return an
+ * empty list after they lose their data. If a list shrinks to less than half its size, the missing
+ * servers are therefore kept for as long as the list is empty, and for 60 seconds after that. They are
+ * marked as `failed`, so HAProxy's health checks decide whether they get traffic. A server that was
+ * draining is never kept. This class does no I/O.
  */
 export class Losses {
   /** The servers of the last list that were not draining, by address. */
   #listed = new Map<string, WantedServer>()
   readonly #kept = new Map<string, { readonly server: WantedServer; sinceMs: number }>()
   /**
-   * The servers that have disappeared without a drain: recent losses, and all servers in `#kept`. Maps
-   * each address to the time of its loss, oldest first.
+   * The time at which each server disappeared without being drained, by address, oldest first. It
+   * covers recent losses and all servers in `#kept`.
    */
   readonly #gone = new Map<string, number>()
 
@@ -33,7 +34,10 @@ export class Losses {
     this.#listed = byAddress(lastServers)
   }
 
-  /** Records a new list. @returns the servers that must be kept, although the list lacks them */
+  /**
+   * Records a new list of servers.
+   * @returns the servers that must be kept even though they are missing from the list
+   */
   observe(servers: readonly WantedServer[], nowMs: number): WantedServer[] {
     const addresses = new Set(servers.map(formatAddress))
     const before = this.#listed
@@ -45,7 +49,8 @@ export class Losses {
       this.#gone.set(address, nowMs)
       this.#kept.set(address, { server: { ...server, liveness: 'failed' }, sinceMs: nowMs })
     }
-    // Each new server replaces one that has gone. So the pool never grows here.
+    // Treat each new server as the replacement for a lost one, so that keeping lost servers never makes
+    // the pool grow.
     const newOnes = [...this.#listed.keys()].filter(
       address => !before.has(address) && !this.#gone.has(address),
     )
@@ -59,7 +64,10 @@ export class Losses {
     return [...this.#kept.values()].map(({ server }) => server)
   }
 
-  /** Stops keeping a server. @returns true if it was being kept */
+  /**
+   * Stops keeping the server at `address`.
+   * @returns true if the server was being kept
+   */
   forget(address: string): boolean {
     this.#gone.delete(address)
     return this.#kept.delete(address)

@@ -26,7 +26,10 @@ export type Starters = {
 export interface PoolProvidersDeps extends Deps, Pick<PoolContext, 'distrustOf'> {
   readonly access: RegistryAccess
   readonly starters: Starters
-  /** The address of this node in the cluster. If it is on loopback, all of Muster runs on one machine. */
+  /**
+   * This node's address in the cluster. If it is a loopback address, the whole cluster runs on one
+   * machine.
+   */
   readonly ip: string
   /** The file in which the last lists are saved, so that they survive a restart of the agent. */
   readonly path: string
@@ -40,8 +43,8 @@ interface Wish {
   readonly port: number
   readonly usesTls: boolean
   /**
-   * The whole section `providers`. Any change in it restarts the provider. One provider's part is not
-   * enough, because `consul` also uses the settings of `nomad`.
+   * The whole `providers` section of the settings. Any change to it restarts the provider. Comparing
+   * only this provider's part wouldn't be enough, because `consul` also uses the settings of `nomad`.
    */
   readonly access: unknown
   readonly allowsLoopback: boolean
@@ -51,17 +54,18 @@ interface Running {
   readonly wish: Wish
   readonly provider: Provider
   readonly scope: Scope
-  /** The provider's last list. It stays active while the provider has no new one. */
+  /** The provider's last list, which stays in effect until the provider delivers a new one. */
   last: ServerList
-  /** True if the provider has returned a list at least once since its start. */
+  /** True if the provider has returned a list at least once since it started. */
   hasAnswered: boolean
   unknown: { readonly problem: string; readonly sinceMs: number } | undefined
 }
 
-/** An alert names at most this many entries. */
+/** The maximum number of entries that an alert lists. */
 const NAMED_MAX = 5
 /**
- * The providers that may list loopback addresses, because this host's own operator writes their lists.
+ * The providers that may list loopback addresses, because their lists are written by this host's
+ * operator.
  */
 const OWN_LISTS = ['file', 'command']
 const LOOPBACK_REFUSAL =
@@ -85,12 +89,15 @@ const SavedServers = z.array(
   }),
 )
 
-/** The content of the state file. `origins` has the `originOf` hash of each list that is saved in it. */
+/**
+ * The contents of the state file. `origins` holds the `originOf` hash of each list that is saved in the
+ * file.
+ */
 const Saved = z.object({ servers: SavedServers, origins: z.array(z.string()) })
 
 /**
- * Runs the providers that pools name in `from`, and keeps each provider's last list, also on disk. So a
- * provider that fails takes no server out of traffic.
+ * Runs the providers that pools specify in `from`. Each provider's last list is kept in memory and on
+ * disk, so that a failing provider doesn't take any server out of rotation.
  */
 export class PoolProviders implements AsyncDisposable {
   readonly #deps: PoolProvidersDeps
@@ -100,7 +107,7 @@ export class PoolProviders implements AsyncDisposable {
   #wishes: readonly Wish[] = []
   #running: readonly Running[] = []
   #poolsWithoutCluster: ReadonlySet<string> = new Set()
-  /** The servers on disk. */
+  /** The servers that are saved in the state file. */
   #saved: readonly WantedServer[] = []
   #savedOrigins: readonly string[] = []
   #isStopped = false
@@ -132,7 +139,10 @@ export class PoolProviders implements AsyncDisposable {
     return this.#saved
   }
 
-  /** Starts the providers that are new in the settings, then stops those that are gone. Calls must not overlap. */
+  /**
+   * Starts the providers that were added to the settings, and then stops the providers that were
+   * removed. Calls must not overlap.
+   */
   async configure({ pools }: BalancerSettings, settings = this.#access.settings): Promise<void> {
     this.#access = { ...this.#access, settings }
     this.#wishes = wishesIn(pools, settings)
@@ -163,7 +173,8 @@ export class PoolProviders implements AsyncDisposable {
   }
 
   /**
-   * Returns the state of each pool's lists: which are unread or failing. Only for pools with a provider.
+   * Returns, for each pool that has a provider, which of its server lists haven't been read yet and
+   * which are failing.
    */
   lists(): Map<string, PoolLists> {
     const lists = new Map<string, PoolLists>()
@@ -179,7 +190,7 @@ export class PoolProviders implements AsyncDisposable {
     return lists
   }
 
-  /** @param pool default: all pools */
+  /** Returns the running providers of `pool`, or of all pools if `pool` is omitted. */
   providers(pool?: string): Provider[] {
     const running = this.#running.filter(({ wish }) => (pool ?? wish.pool) === wish.pool)
     return running.map(({ provider }) => provider)
@@ -227,7 +238,7 @@ export class PoolProviders implements AsyncDisposable {
     const last = { servers: lastServers }
     const running: Running = { wish, provider, scope, last, hasAnswered: false, unknown: undefined }
     const onChange = (causes: readonly PassCause[]) => {
-      if (!this.#running.includes(running)) return // `configure` takes its listing later
+      if (!this.#running.includes(running)) return // `configure` reads this provider's listing later
       this.#takeListing(running)
       if (running.unknown === undefined) this.#save()
       this.#changes.notify(causes)
@@ -295,8 +306,8 @@ export class PoolProviders implements AsyncDisposable {
 }
 
 /**
- * Returns an ID for a pool's list, from its configuration. It is a hash, because a command line in
- * `from` may contain a token.
+ * Returns an ID for a pool's list, derived from the list's configuration. The ID is a hash, because a
+ * command line in `from` may contain a token.
  */
 function originOf({ pool, name, from }: Wish): string {
   return createHash('sha256')
@@ -336,7 +347,8 @@ function checked(list: ServerList, { source }: Provider, allowsLoopback: boolean
     const refusal = !allowsLoopback && isLoopback(server.ip) ? LOOPBACK_REFUSAL : refusalOf(server)
     if (refusal !== undefined) refused.push(`${quote(server.name.slice(0, 64))}: ${refusal}`)
     else if (servers.has(address)) ignored.push(`a second entry for ${address}`)
-    // With `{ ...server, source }`, V8 gives each object a class of its own. All later steps would be many times slower.
+    // Use `Object.assign`, because with `{ ...server, source }` V8 gives each object its own hidden
+    // class, which makes all later steps many times slower.
     else servers.set(address, Object.assign({}, server, { source }))
   }
   return { servers: [...servers.values()], refused, ignored }

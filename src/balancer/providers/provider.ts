@@ -1,4 +1,7 @@
-/** The interface between a balancer and the places where it finds servers. docs/internals/extending.md says how to add one. */
+/**
+ * The interface between a load balancer and its sources of service discovery.
+ * docs/internals/extending.md explains how to add a provider.
+ */
 import type { Deps, Scope } from '../../base/tools/index.ts'
 import type { ProviderSettings } from './schema.ts'
 import type { BalancerSettings, PassCause } from '../haproxy/index.ts'
@@ -7,24 +10,30 @@ import type { ProviderAlert } from './sentences.ts'
 import type { Workload } from './workload.ts'
 
 /**
- * Tells a balancer which servers exist. It does not decide which of them get traffic.
- * `test/support/provider-conformance.ts` checks what all providers promise.
+ * Tells a load balancer which servers exist. A provider doesn't decide which servers get traffic.
+ * `test/support/provider-conformance.ts` tests the guarantees that every provider must meet.
  */
 export interface Provider {
   /** The value of `source` for each server of this provider. */
   readonly source: Source
   /** Returns the provider's current list. Does not wait, and never throws. */
   list(): Listing
-  /** Calls the listener when `list` may have changed. @returns a function that removes the listener */
+  /**
+   * Calls the listener when the result of `list` may have changed.
+   * @returns a function that removes the listener
+   */
   onChange(listener: (causes: readonly PassCause[]) => void): () => void
 
   /** Returns alerts for problems that a `Listing` cannot express. */
   alerts?(): readonly ProviderAlert[]
-  /** Is called with the balancer's settings, at the start and after each change. */
+  /** Called with the load balancer's settings, at startup and after each change. */
   configure?(settings: BalancerSettings): void
-  /** Is called when HAProxy's checks of a server begin to fail. */
+  /** Called when HAProxy's health checks of a server start failing. */
   doubt?(server: NamedServer): void
-  /** The workload, if an orchestrator runs the provider's servers. The pool's `scale` then sets their number. */
+  /**
+   * The workload, if an orchestrator runs the provider's servers. The pool's `scale` setting then
+   * controls the workload's number of replicas.
+   */
   readonly workload?: Workload | undefined
 }
 
@@ -36,36 +45,39 @@ export type Listing = ServerList | { readonly unknown: string }
 export interface ServerList {
   /** All servers. A server that is missing here counts as removed. */
   readonly servers: readonly WantedServer[]
-  /** An error text for each entry that could not become a server. */
+  /** An error message for each entry that couldn't be converted into a server. */
   readonly refused?: readonly string[]
-  /** Names the parts of the input that have no effect, such as `label "job"`. */
+  /** The parts of the input that have no effect, such as `label "job"`. */
   readonly ignored?: readonly string[]
   /** The state of the cluster. Set only by a provider whose servers belong to members. */
   readonly cluster?: ClusterState
 }
 
-/** The facts about members that tell why a server is missing from the list. */
+/** Facts about the cluster's members that help explain why a server is missing from the list. */
 export interface ClusterState {
   readonly members: MemberStates
   /**
-   * The clock time at which this node first saw another live member. Before that time, the list lacks
-   * the servers of other members.
+   * The clock time at which this node first saw another live member. Until then, the list doesn't
+   * include the servers of other members.
    */
   readonly joinedAtMs: number | undefined
-  /** How many invalid tags were read since the start. */
+  /** The number of invalid tags that were read since the agent started. */
   readonly invalidTagCount: number
 }
 
 /**
  * Starts a provider for one pool. Resolves after the provider's first attempt to get its list, or after
- * a short time if that attempt hangs. Never throws. The end of `scope` stops the provider.
+ * a short time if that attempt hangs. It never throws. The provider stops when `scope` closes.
  * @param from the provider's value in `balancer.pools.NAME.from`
  */
 export type StartProvider<T> = (from: T, context: PoolContext, scope: Scope) => Promise<Provider>
 
 /** The settings and environment variables that say how to reach a registry. */
 export interface RegistryAccess {
-  /** The section `providers` of `muster.yaml`. Its settings override the variables in `env`. */
+  /**
+   * The `providers` section of the agent's configuration. These settings override the environment
+   * variables in `env`.
+   */
   readonly settings: ProviderSettings
   /** The agent's environment variables. Empty variables are left out. */
   readonly env: Readonly<Record<string, string | undefined>>
@@ -83,13 +95,13 @@ export interface PoolContext extends Deps, RegistryAccess {
   /** The provider's last list for this pool. It may be from before a restart of the agent. */
   readonly lastServers: readonly WantedServer[]
   /**
-   * True if `lastServers` comes from the same `from` setting that the pool has now. If it is false,
-   * those servers do not count as lost when they are missing in the new list.
+   * True if `lastServers` came from the same `from` setting that the pool has now. If false, servers in
+   * `lastServers` don't count as lost when they are missing from the new list.
    */
   readonly isSameList: boolean
   /**
-   * Checks whether an agent that runs as root may trust a file. A call can take some milliseconds.
-   * @returns why the file is unsafe, or undefined if it is safe
+   * Checks whether an agent that runs as root may trust a file. A call can take a few milliseconds.
+   * @returns the reason why the file is unsafe, or undefined if it is safe
    */
   readonly distrustOf: (path: string) => string | undefined
 }

@@ -1,4 +1,4 @@
-/** Several providers for one balancer, with real files. */
+/** Tests a load balancer with several providers, using real files. */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -40,7 +40,10 @@ function ofMember(host: number, liveness: WantedServer['liveness']): WantedServe
   }
 }
 
-/** Starts the providers as an agent does, and stops them. @returns their servers and alerts */
+/**
+ * Starts the providers as an agent does, and stops them again.
+ * @returns the servers and alerts that the providers reported
+ */
 async function run(from: object | undefined, members: readonly WantedServer[] = []) {
   await using scope = new Scope()
   const cluster = {
@@ -53,7 +56,7 @@ async function run(from: object | undefined, members: readonly WantedServer[] = 
     log: silentLog,
     random: systemRandom,
     access: NO_ACCESS,
-    starters: { ...STARTERS, etcd: STARTERS.file as never }, // a file is the list of this registry
+    starters: { ...STARTERS, etcd: STARTERS.file as never }, // The file provider stands in for etcd.
     ip: '10.0.0.100',
     path: join(directory, 'lists.json'),
     distrustOf: () => undefined,

@@ -8,14 +8,16 @@ import type { ProviderSettings } from './schema.ts'
 import type { ProviderAlert } from './sentences.ts'
 import type { Workload } from './workload.ts'
 
-/** The servers of all providers. The fields `cluster` and `lists` help to tell why a server is missing. */
+/**
+ * The servers of all providers. The `cluster` and `lists` fields help explain why a server is missing.
+ */
 export interface AllServers {
   readonly servers: readonly WantedServer[]
   readonly cluster: ClusterState | undefined
   readonly lists: ReadonlyMap<string, PoolLists>
 }
 
-/** Combines all providers of one balancer into a single list of servers. */
+/** Combines all of a load balancer's providers into a single list of servers. */
 export class Providers {
   readonly #ofCluster: readonly Provider[]
   readonly #ofPools: PoolProviders
@@ -31,10 +33,10 @@ export class Providers {
   }
 
   /**
-   * Creates the object, and loads the saved lists. Call `configure` next, which starts the providers
-   * that pools name in `from`.
-   * @param ofCluster the providers that list the servers of members. They serve all pools that are open to
-   * the cluster
+   * Creates a `Providers` instance and loads the saved server lists. Call `configure` next, which
+   * starts the providers that pools specify in `from`.
+   * @param ofCluster the providers that list the servers of cluster members. They supply every pool
+   *   that doesn't set `from.cluster` to false.
    */
   static async start(ofCluster: readonly Provider[], deps: PoolProvidersDeps, scope: Scope) {
     const ofPools = scope.use(new PoolProviders(deps))
@@ -44,10 +46,11 @@ export class Providers {
   }
 
   /**
-   * Applies new settings. Resolves when each new provider has made its first attempt to get its list.
-   * Call `list` afterwards, because this change does not trigger `onChange`. Calls must not overlap.
-   * Never throws.
-   * @param access the section `providers`. Default: unchanged
+   * Applies new settings, and resolves once each new provider has made its first attempt to get its
+   * list. Call `list` afterward, because this change doesn't trigger `onChange`. Calls must not
+   * overlap. It never throws.
+   * @param access the `providers` section of the settings. If omitted, the current section stays in
+   *   effect.
    */
   async configure(settings: BalancerSettings, access?: ProviderSettings): Promise<void> {
     for (const provider of this.#ofCluster) provider.configure?.(settings)
@@ -55,12 +58,15 @@ export class Providers {
     for (const provider of this.#ofPools.providers()) provider.configure?.(settings)
   }
 
-  /** Returns the workload of a pool whose servers an orchestrator runs. */
+  /** Returns the pool's workload, or undefined if no orchestrator runs the pool's servers. */
   workloadOf(pool: string): Workload | undefined {
     return this.#ofPools.providers(pool).find(({ workload }) => workload !== undefined)?.workload
   }
 
-  /** Calls the listener when `list` may have changed. @returns a function that removes the listener */
+  /**
+   * Calls the listener when the result of `list` may have changed.
+   * @returns a function that removes the listener
+   */
   onChange(listener: (causes: readonly PassCause[]) => void): () => void {
     const stops = [...this.#ofCluster, this.#ofPools].map(provider => provider.onChange(listener))
     return () => {
@@ -97,7 +103,8 @@ export class Providers {
     this.#closedPools = shutOut
       .filter(({ liveness }) => liveness === 'alive')
       .map(server => closedPoolAlert(server, !notListed.has(server)))
-    // A list may have lost servers while no agent ran.
+    // Mark saved servers that are no longer listed as unlisted, because they may have been removed from
+    // their list while no agent was running.
     const former = withoutThoseOf(current, this.#former).map(unlisted)
     this.#former = []
     const listed = withoutThoseOf(ofMembers.filter(isOfRunningMember), [...current, ...former])
@@ -117,7 +124,7 @@ export class Providers {
     return [...this.#clusterReports, ...this.#ofPools.reports()]
   }
 
-  /** Call this when HAProxy's checks of a server begin to fail. */
+  /** Tells all providers that HAProxy's health checks of a server have started failing. */
   doubt(server: NamedServer): void {
     for (const provider of this.#all()) provider.doubt?.(server)
   }
@@ -128,14 +135,14 @@ export class Providers {
 }
 
 /**
- * True if the server belongs to a member whose agent is running. Such a member knows the server's state
- * better than a list does, so its entry replaces the list's entry.
+ * Returns true if the server belongs to a member whose agent is running. Such a member knows the
+ * server's state better than an external list does, so the member's entry replaces the list's entry.
  */
 function isOfRunningMember({ liveness, agent = 'answers' }: WantedServer): boolean {
   return (liveness === 'alive' || liveness === 'withdrawn') && agent === 'answers'
 }
 
-/** Returns `servers` without those that are also in `others`, compared by pool and address. */
+/** Returns the servers in `servers` that are not in `others`, compared by pool and address. */
 function withoutThoseOf(others: readonly WantedServer[], servers: readonly WantedServer[]) {
   if (servers.length === 0 || others.length === 0) return servers
   const keyOf = (server: WantedServer) => serverKey(server.pool, formatAddress(server))

@@ -2,29 +2,35 @@ import { isDeepStrictEqual } from 'node:util'
 import { type Clock, deferred, type Log, messageOf, sleep } from '../../base/tools/index.ts'
 import { type Registered, type Registrar, RENEW_MS, TTL_MS } from './registrar.ts'
 
-/** An instance is marked as draining in the registry for this long, before it is removed. */
+/** How long an instance is marked as draining in the registry before it is removed. */
 const MARK_MS = 1_000
 const RETRY_MS_MIN = 200
 /**
- * The longest time that a stopping service waits to be removed from a registry. The shorter time applies
- * if the last call to the registry has failed.
+ * How long a stopping service waits at most to be removed from a registry. The shorter limit applies if
+ * the last call to the registry failed.
  */
 const OUT_MS_MAX = { working: 6_000, failing: 1_000 }
 
 /** Keeps this host's instances registered in one list of a registry, and renews their entries. */
 export class RegisteredList {
-  /** Why the last call has failed, and the time of the first failure in a row. */
+  /**
+   * The error of the last call to the registry, and the time at which the current series of failures
+   * began. Undefined if the last call succeeded.
+   */
   failure: { readonly problem: string; readonly sinceMs: number } | undefined
   readonly #clock: Clock
   readonly #log: Log
   readonly #closed = new AbortController()
   #registrar: Registrar
   #wanted: readonly Registered[] = []
-  /** Instances that still run, but must leave the list. They are listed as draining until `untilMs`. */
+  /**
+   * Instances that are still running but must be removed from the list. They are listed as draining
+   * until `untilMs`.
+   */
   readonly #leaving = new Map<string, { readonly instance: Registered; untilMs?: number }>()
   /**
-   * The entries that the registry may have. Undefined before the first successful call, when it may
-   * still have entries from before the agent's restart.
+   * The entries that the registry may currently hold. Undefined until the first successful call,
+   * because the registry may still hold entries from before the agent restarted.
    */
   #sent: readonly Registered[] | undefined
   #wake = new AbortController()
@@ -43,7 +49,10 @@ export class RegisteredList {
     this.#running = this.#run()
   }
 
-  /** True if no instance is wanted, and this host's entries have been removed or must have expired. */
+  /**
+   * True if this host has no instances to register, and its entries have been removed or must have
+   * expired by now.
+   */
   get isEmpty(): boolean {
     if (this.#wanted.length > 0) return false
     return (
@@ -52,9 +61,9 @@ export class RegisteredList {
   }
 
   /**
-   * Sets the instances that the list should have. An instance that is no longer wanted is first marked
-   * as draining, if it still runs. Otherwise it is removed at once.
-   * @param running the IDs of all instances that run
+   * Sets the instances that should be registered. An instance that is no longer wanted is first marked
+   * as draining if it is still running, and is removed immediately otherwise.
+   * @param running the IDs of all running instances
    */
   want(wanted: readonly Registered[], running: ReadonlySet<string>): void {
     const before = this.#instances()
@@ -67,24 +76,24 @@ export class RegisteredList {
   }
 
   /**
-   * Switches to a registrar with new settings. It takes over the existing entries, as after a restart of
-   * the agent.
+   * Switches to a registrar with new settings. The new registrar takes over the existing entries, as it
+   * would after a restart of the agent.
    */
   replace(registrar: Registrar): void {
     this.#registrar = registrar
     this.#wake.abort()
   }
 
-  /** True if the registry may have the instance. */
+  /** Returns true if the instance may currently be listed in the registry. */
   has(id: string): boolean {
     return [...this.#instances(), ...(this.#sent ?? [])].some(instance => instance.id === id)
   }
 
   /**
-   * Waits until an unwanted instance has been removed from the registry. Gives up when a call fails, or
-   * after `OUT_MS_MAX`.
-   * @param id undefined for all instances
-   * @returns true if the instance has been removed
+   * Waits until an unwanted instance has been removed from the registry. Gives up when a call to the
+   * registry fails, or after `OUT_MS_MAX`.
+   * @param id the instance's ID, or undefined to wait for all instances
+   * @returns true if the instance was removed
    */
   async untilOut(id: string | undefined, signal: AbortSignal): Promise<boolean> {
     const isOut = () => (id === undefined ? this.isEmpty : !this.has(id))
@@ -121,7 +130,8 @@ export class RegisteredList {
       await this.#send(registrar)
       this.#tried.resolve()
       this.#tried = deferred()
-      await sleep(this.#clock, this.#pauseMs(), this.#wake.signal).catch(() => undefined) // woken
+      // Rejects when woken early.
+      await sleep(this.#clock, this.#pauseMs(), this.#wake.signal).catch(() => undefined)
     }
     registrar.close?.()
   }
@@ -134,7 +144,8 @@ export class RegisteredList {
     const instances = this.#instances()
     if (instances.length === 0 && this.#sent?.length === 0) return void (this.failure = undefined)
     const marked = [...this.#leaving.values()]
-    // A call that fails may have written some entries.
+    // Record the instances before the call, because even a call that fails may have written some
+    // entries.
     if (this.#sent?.length === 0) this.#sent = instances
     try {
       await registrar.set(instances, signal)

@@ -12,40 +12,46 @@ export const TTL_MS = 30_000
 
 /** Keeps the instances of this host in one list of a registry. */
 export interface Registrar {
-  /** Names the list in a sentence, such as `Consul's service web`. */
+  /** The list's name for use in messages, such as `Consul's service web`. */
   readonly list: string
   /**
-   * Makes `instances` the only entries of this host in the list, and renews them for `TTL_MS`.
-   * - Writes entries again that the registry has lost.
-   * - Deletes entries that an earlier agent with the same `RegistrarContext.node` has left.
-   * - Must not touch the entries of other nodes.
-   * - Must not remove an instance that stays, not even for a moment.
-   * - Must put a deadline on each wait.
-   * Calls do not overlap. After an error, `set` is called again soon.
-   * @throws an error whose message fits into a sentence: what has failed, and which setting or
-   * permission would fix it
+   * Makes `instances` this host's only entries in the list, and renews them for `TTL_MS`. An
+   * implementation must:
+   * - Recreate entries that the registry has lost.
+   * - Delete entries left behind by a previous agent with the same `RegistrarContext.node`.
+   * - Leave the entries of other nodes alone.
+   * - Never remove an instance that is still wanted, not even for a moment.
+   * - Put a deadline on every wait.
+   *
+   * Calls don't overlap. After an error, `set` is called again soon.
+   * @throws an error whose message can be embedded in a sentence. It says what failed, and which
+   *   setting or permission would fix it.
    */
   set(instances: readonly Registered[], signal: AbortSignal): Promise<void>
-  /** Closes sockets and ends timers. The entries must stay until they expire, because the next agent takes them over. */
+  /**
+   * Closes sockets and cancels timers. It must leave the entries in the registry until they expire,
+   * because the next agent takes them over.
+   */
   close?(): void
 }
 
-/** One process or container that is ready. */
+/** An instance to register: one process or container that is ready. */
 export interface Registered {
   /**
-   * `NODE:IP:PORT`. It stays the same when the agent restarts. Encode it before you use it in a path,
-   * because a node's name can have any character.
+   * The instance's ID, in the form `NODE:IP:PORT`. It stays the same when the agent restarts. Encode it
+   * before using it in a path, because a node's name can contain any character.
    */
   readonly id: string
   readonly ip: string
   readonly port: number
-  /** 1 to 256. */
+  /** The load balancing weight, from 1 to 256. */
   readonly weight: number
   readonly tags: readonly string[]
   /**
-   * True if the instance is about to be removed, because it stops or an operator has drained it. The
-   * registrar must mark the entry so that Muster's provider reads it as `draining`. Without that mark, a
-   * shrinking list would look like a loss of data. The instance is removed one second later.
+   * True if the instance is about to be removed, because it is stopping or an operator drained it. The
+   * registrar must mark the entry so that Muster's provider reads it as `draining`. Without that mark,
+   * a shrinking list would look like data loss in the registry. The instance is removed one second
+   * later.
    */
   readonly isDraining: boolean
 }
@@ -58,18 +64,22 @@ export interface RegistrarContext extends Deps, RegistryAccess {
 }
 
 /**
- * Creates a registrar. Does no I/O, and never throws: `set` reports invalid settings later.
- * @param place the value in `register`: a service name, a prefix or a path, written as in `from`. If it
- * is undefined, the registrar derives it from `context.service`
+ * Creates a registrar. It does no I/O and never throws, so invalid settings are only reported later, by
+ * `set`.
+ * @param place the value in `register`: a service name, a prefix or a path, in the same form as in
+ *   `from`. If it is undefined, the registrar derives it from `context.service`.
  */
 export type CreateRegistrar = (place: string | undefined, context: RegistrarContext) => Registrar
 
-/** The registries that `register` can name, each with the import of its registrar. */
+/** The registries that `register` supports, each with a function that imports its registrar. */
 export type Registrars = Readonly<
   Record<'consul' | 'etcd' | 'zookeeper', () => Promise<CreateRegistrar>>
 >
 
-/** True if `id` belongs to an instance of `node`, so it has the form `${node}:PORT`. */
+/**
+ * Returns true if `id` belongs to an instance of `node`, which means that it has the form
+ * `${node}:PORT`.
+ */
 export function isIdOf(node: string, id: string): boolean {
   return id.startsWith(`${node}:`) && /^\d+$/.test(id.slice(node.length + 1))
 }

@@ -1,4 +1,7 @@
-/** Announces the services that have `register` in their registries (docs/decisions/0035). */
+/**
+ * Registers services that have a `register` setting in the registries that the setting names
+ * (docs/decisions/0035).
+ */
 import { isDeepStrictEqual } from 'node:util'
 import { type Deps, interfaceIps, messageOf, sleep, TickTimer } from '../../base/tools/index.ts'
 import {
@@ -16,22 +19,25 @@ type RegistryName = keyof Registrars
 
 const REGISTRIES: readonly RegistryName[] = ['consul', 'etcd', 'zookeeper']
 /**
- * The interval at which `update` runs by itself. Some changes trigger no call, such as a change in the
- * section `providers`.
+ * The interval at which `update` runs on a timer. This is needed because some changes, such as edits to
+ * the `providers` section, don't trigger a call.
  */
 const REVIEW_MS = 1_000
-/** A failure raises an alert only after this time. A registry needs that long to elect a new leader. */
+/**
+ * A failure only raises an alert after this time, because a registry can take that long to elect a new
+ * leader.
+ */
 const QUIET_MS = 2_000
 
 interface RegistrationsDeps extends Deps {
   readonly node: string
-  /** The address at which others reach this host. */
+  /** The IP address at which other hosts reach this host. */
   readonly ip: string
   readonly supervisor: Pick<Supervisor, 'services' | 'wanted'>
   readonly registrars: Registrars
   /** Returns the active settings. */
   readonly access: () => RegistryAccess
-  /** True if an operator has taken a ready instance out of traffic. */
+  /** Returns true if an operator has taken a ready instance out of rotation. */
   readonly isDrained: (service: ServiceStatus) => boolean
 }
 
@@ -45,20 +51,26 @@ interface Wish {
 
 interface OpenList {
   readonly list: RegisteredList
-  /** The registry's part of the section `providers`. */
+  /** This registry's part of the `providers` section. */
   settings: unknown
   services: readonly string[]
 }
 
-/** Keeps each instance in its registries while it is ready. Call `update` after each change of the services. */
+/**
+ * Keeps each instance listed in its registries for as long as the instance is ready. Call `update`
+ * whenever the services change.
+ */
 export class Registrations {
   readonly #deps: RegistrationsDeps
   /**
-   * The prefix of each instance ID: `NODE:IP`. The IP address keeps the IDs unique. Without a cluster, two
-   * hosts can have the same name and not notice it.
+   * The prefix of each instance ID: `NODE:IP`. The IP address keeps the IDs unique, because hosts that
+   * aren't in a cluster can have the same name without noticing.
    */
   readonly #node: string
-  /** True if this host's address was on one of its interfaces at the start. False behind NAT. */
+  /**
+   * True if this host's address was assigned to one of its network interfaces at startup. It is false
+   * behind NAT.
+   */
   readonly #wasIpOwn: boolean
   /**
    * The factory of each registry's registrar. The value is undefined while its module is being imported.
@@ -110,7 +122,8 @@ export class Registrations {
         { service: service.name },
         'stopping the service even though a registry may still list it',
       )
-    // Without a list, the instance may have left a moment ago.
+    // If no list contains the instance, it may have been removed only a moment ago, so a service with
+    // `register` still waits for the delay.
     const areReadersTold =
       lists.length > 0 ? results.includes(true) : service.spec.register !== undefined
     if (areReadersTold) await sleep(clock, stopDelayOf(service.spec), signal).catch(() => undefined)
@@ -135,8 +148,8 @@ export class Registrations {
   }
 
   /**
-   * Deletes this host's entries from all registries, and waits briefly until they are gone. Call `close`
-   * next.
+   * Deletes this host's entries from all registries, and waits briefly for the deletion to finish. Call
+   * `close` next.
    */
   async withdraw(): Promise<void> {
     this.#isClosed = true
@@ -147,8 +160,8 @@ export class Registrations {
   }
 
   /**
-   * Stops all renewals. The entries stay until they expire, so a restarted agent can take them over. Can
-   * be called twice.
+   * Stops renewing the entries. They stay in the registries until they expire, so that a restarted
+   * agent can take them over. It is safe to call this twice.
    */
   async close(): Promise<void> {
     this.#isClosed = true
@@ -196,16 +209,21 @@ export class Registrations {
     return wishes
   }
 
-  /** @returns undefined if the instance must get no requests */
+  /**
+   * Converts a service's instance into a registry entry.
+   * @returns undefined if the instance must not get requests
+   */
   #toRegistered(service: ServiceStatus): Registered | undefined {
     const { supervisor, isDrained } = this.#deps
     const { state, adopted, wasReady, instance, spec } = service
     const { port, register } = spec
     const id = this.#idOf(service)
-    // The first probe of a new agent must not take an instance out.
+    // An adopted instance that was ready before stays registered while the new agent runs its first
+    // readiness check.
     const isReady = state === 'ready' || (state === 'starting' && adopted && wasReady === true)
     if (register === undefined || id === undefined || port === undefined || !isReady) return undefined
-    // A new weight needs no restart.
+    // Read the weight from the current configuration, because a new weight takes effect without
+    // restarting the instance.
     const { weight } =
       supervisor.wanted('configuration').find(({ name }) => name === (spec.replicaOf ?? spec.name)) ??
       spec
@@ -219,8 +237,8 @@ export class Registrations {
   }
 
   /**
-   * Returns the factory for a registry's registrar. The first call starts to import its module. The
-   * result is undefined until that import has ended.
+   * Returns the factory for a registry's registrar. The first call starts importing the registrar's
+   * module, and the result is undefined until the import finishes.
    */
   #creatorOf(registry: RegistryName): CreateRegistrar | undefined {
     if (this.#creators.has(registry)) return this.#creators.get(registry)

@@ -1,4 +1,4 @@
-/** The rules that all registries share. */
+/** Tests the rules that apply to all registries. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { refusalOf } from '../pool/index.ts'

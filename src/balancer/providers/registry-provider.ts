@@ -18,25 +18,29 @@ import type { Entries, Registry } from './registry.ts'
 import type { ProviderAlert } from './sentences.ts'
 import type { Workload } from './workload.ts'
 
-/** The minimum pause between two lists. It prevents a busy loop if a registry always answers at once. */
+/**
+ * The minimum pause between two lists. It prevents a busy loop if a registry always responds
+ * immediately.
+ */
 const PAUSE_MS = 100
 const RETRY_MS_MAX = 5_000
 /**
- * This many failures in a row raise no alert. A single failure is normal after a leader election, or
- * when a proxy closes the connection.
+ * The number of consecutive failures that are tolerated without an alert. A single failure is normal
+ * after a leader election, or when a proxy closes the connection.
  */
 const QUIET_FAILURES = 1
 const FIRST_LOOK_MS_MAX = 2_000
 /**
- * The interval at which the list is built again without a change in the registry. This refreshes the
- * addresses of host names, and lets kept servers expire.
+ * The interval at which the list is rebuilt even if nothing changed in the registry. This refreshes the
+ * addresses of host names, and lets the lost servers that are being kept expire.
  */
 const REVIEW_MS = 2_500
 
 /**
  * Wraps a `Registry` in a `Provider`, and applies the rules that are common to all registries:
  * - An error never appears as an empty list.
- * - A list that has shrunk may be wrong (`losses.ts`).
+ * - If a list shrinks sharply, the missing servers are kept for a while, because the list may be wrong
+ *   (see `losses.ts`).
  * - After a failure, the provider pauses, and then fetches the whole list again.
  */
 export async function followRegistry(
@@ -96,8 +100,8 @@ class RegistryProvider implements Provider {
   }
 
   /**
-   * Reports that a server's checks fail. If the registry no longer lists the server, `Losses` stops
-   * keeping it, and it leaves the pool.
+   * Handles a server whose health checks are failing. If the registry no longer lists the server,
+   * `Losses` stops keeping it, so the server leaves the pool.
    */
   doubt(server: NamedServer): void {
     if (server.pool === this.#context.pool && this.#losses.forget(formatAddress(server)))
@@ -118,10 +122,10 @@ class RegistryProvider implements Provider {
 
   async #follow(signal: AbortSignal): Promise<void> {
     const { clock, random } = this.#context
-    const pause = (ms: number) => sleep(clock, ms, signal).catch(() => undefined) // aborted
+    const pause = (ms: number) => sleep(clock, ms, signal).catch(() => undefined) // rejects only when aborted
     /**
-     * The number of failures in a row. It is reset only when a call has worked for some time. One good
-     * list is not enough, because the watch that follows the list can fail each time.
+     * The number of consecutive failures. It is only reset once a call has worked for some time. One
+     * good list is not enough, because the watch that follows the list can fail every time.
      */
     let failures = 0
     while (!signal.aborted) {
@@ -177,7 +181,7 @@ class RegistryProvider implements Provider {
 
   #publish(listing: Listing): void {
     this.#firstLook.resolve()
-    const json = JSON.stringify(listing) // for thousands of servers, much quicker than a deep comparison
+    const json = JSON.stringify(listing) // much faster than a deep comparison for thousands of servers
     if (json === this.#listingJson) return
     this.#listingJson = json
     this.#listing = listing

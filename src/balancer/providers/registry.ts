@@ -8,18 +8,19 @@ import type { Workload } from './workload.ts'
 export interface Registry {
   /** The provider's key in a pool's `from`, such as `consul`. */
   readonly provider: string
-  /** Names the list in a sentence, such as `Consul's service web`. */
+  /** The list's name for use in messages, such as `Consul's service web`. */
   readonly list: string
   /**
-   * Yields the whole list at once, and again after each change, until `signal` aborts.
-   * - It may yield the same list again.
-   * - It need not pause to avoid a busy loop: the caller pauses between two lists.
-   * - It must not resume from the position of an earlier call, such as Consul's index. The registry may
-   *   have lost its data since then.
-   * - It must put a deadline on each wait.
-   * - It may return. That is no failure: the caller then calls it again.
-   * @throws an error whose message fits into a sentence: what has failed, and which setting or
-   * permission would fix it
+   * Yields the whole list immediately, and again after each change, until `signal` aborts. An
+   * implementation:
+   * - May yield the same list twice.
+   * - Doesn't need to pause to avoid a busy loop, because the caller pauses between lists.
+   * - Must not resume from the position of an earlier call, such as Consul's index, because the
+   *   registry may have lost its data since then.
+   * - Must put a deadline on every wait.
+   * - May return at any time. That is not a failure, and the caller simply calls `watch` again.
+   * @throws an error whose message can be embedded in a sentence. It says what failed, and which
+   *   setting or permission would fix it.
    */
   watch(signal: AbortSignal): AsyncIterable<Entries>
   /** The workload, if an orchestrator runs the servers. */
@@ -27,17 +28,18 @@ export interface Registry {
 }
 
 /**
- * One complete list from a registry. An entry that is not a server now is left out, for example a task
- * that has ended. Every other entry appears in one of these fields.
+ * One complete list from a registry. Entries that aren't currently servers, such as tasks that have
+ * exited, are left out. Every other entry appears in one of these fields.
  */
 export interface Entries {
   readonly entries: readonly Entry[]
-  /** An error text for each entry that cannot be read. */
+  /** An error message for each entry that couldn't be parsed. */
   readonly refused?: readonly string[]
-  /** Names the parts of the input that have no effect, although the operator may expect one. */
+  /** The parts of the input that have no effect, although the operator may expect them to. */
   readonly ignored?: readonly string[]
   /**
-   * A likely reason for an empty list, such as a token without permission. Shown only if it is empty.
+   * A likely reason for an empty list, such as a token without permission. It is only shown if the list
+   * is empty.
    */
   readonly whyEmpty?: string
   /**
@@ -55,22 +57,24 @@ export interface Entry {
   /** Default: the `port` of the pool. */
   readonly port?: number | undefined
   /**
-   * A whole number, 1 by default. With 0, the server is drained. If any weight in the list is above 256,
-   * all weights are scaled down.
+   * The load balancing weight, an integer that defaults to 1. A weight of 0 drains the server. If any
+   * weight in the list is above 256, all weights are scaled down.
    */
   readonly weight?: number | undefined
   /**
    * The server's state in the registry.
-   * - `ready`: it gets requests after a probe.
-   * - `draining`: it gets no new requests, because it stops, is in maintenance or fails its checks.
-   * - `lost`: the registry cannot reach its node, so HAProxy's checks decide.
+   * - `ready`: it gets requests once it passes a probe.
+   * - `draining`: it gets no new requests, because it is stopping, is in maintenance or is failing its
+   *   checks.
+   * - `lost`: the registry can't reach its node, so HAProxy's health checks decide whether it gets
+   *   requests.
    */
   readonly state: 'ready' | 'draining' | 'lost'
-  /** True if the server gets requests only while no other server takes any. */
+  /** True if the server only gets requests while no other server is available. */
   readonly isBackup?: boolean | undefined
   /**
-   * Why the server is draining. The text follows the list's name in a sentence, as in "Consul's service
-   * web has it in maintenance".
+   * Why the server is draining. In messages, this phrase follows the list's name, as in "Consul's
+   * service web says that it is in maintenance mode".
    */
   readonly why?: string | undefined
 }

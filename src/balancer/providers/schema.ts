@@ -1,6 +1,6 @@
 /**
- * The section `providers`: how to reach registries and orchestrators. Each setting overrides the
- * matching environment variable of that tool, such as `CONSUL_HTTP_ADDR`.
+ * The `providers` section of the settings, which says how to reach registries and orchestrators. Each
+ * setting overrides the corresponding environment variable of that tool, such as `CONSUL_HTTP_ADDR`.
  */
 import type * as z from 'zod'
 import { line, listOf, path, secret, settings } from '../../base/tools/schema.ts'

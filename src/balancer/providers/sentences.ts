@@ -1,4 +1,4 @@
-/** The alerts about lists of servers and about registries, with their texts. */
+/** Defines the alerts about server lists and registries, and their messages. */
 import { age, type AlertTypes, count, ifKnown, OF_POOL, say } from '../../base/tools/index.ts'
 import type { RouteAlert } from '../routes/sentences.ts'
 import { OF_SERVICE } from '../../host/supervisor/sentences.ts'
@@ -13,8 +13,8 @@ export type ListAlert = { readonly pool: string; readonly list: string } & (
       readonly kept: number
     }
   /**
-   * The list is empty, or has lost over half of its servers. `kept` is the number of lost servers that
-   * stay in the pool. `why` is the likely cause.
+   * The list is empty, or has lost more than half of its servers. `kept` is the number of lost servers
+   * that stay in the pool, and `why` is the likely cause.
    */
   | {
       readonly code: 'list-shrunk'
@@ -23,8 +23,8 @@ export type ListAlert = { readonly pool: string; readonly list: string } & (
       readonly why: string | undefined
     }
   /**
-   * `entries` names entries that could not become servers (`list-refused`), or input that has no effect
-   * (`list-ignored`).
+   * `entries` lists the entries that couldn't be converted into servers (`list-refused`), or the parts
+   * of the input that have no effect (`list-ignored`).
    */
   | { readonly code: 'list-refused' | 'list-ignored'; readonly entries: string }
 )
@@ -33,8 +33,8 @@ export type ListAlert = { readonly pool: string; readonly list: string } & (
 export type RegistryAlert =
   | ListAlert
   /**
-   * A service cannot be registered in the registry's list `place`. If several services share that list,
-   * `service` has all their names.
+   * A service can't be registered in the registry list that `place` names. If several services share
+   * that list, `service` contains all their names.
    */
   | {
       readonly code: 'register-fails'
@@ -44,7 +44,9 @@ export type RegistryAlert =
       readonly forMs: number
     }
 
-/** Any alert of a provider. The providers for containers and for the cluster also report route alerts. */
+/**
+ * Any alert of a provider. The providers for containers and for the cluster also report route alerts.
+ */
 export type ProviderAlert = RegistryAlert | RouteAlert
 
 const SERVER_LIST = { ...OF_POOL, code: 'server-list', severity: 'warning' } as const

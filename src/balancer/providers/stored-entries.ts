@@ -1,6 +1,6 @@
 /**
- * Parses the values that programs write into etcd and ZooKeeper to announce a server. There is no
- * standard format, so it accepts several. Pure.
+ * Parses the values that programs write to etcd and ZooKeeper to announce a server. There is no
+ * standard format, so several formats are accepted. This file does no I/O.
  */
 import { isIP } from 'node:net'
 import * as z from 'zod'
@@ -40,14 +40,14 @@ const Fields = z.object({
   weight: number,
   enabled: z.boolean().nullish(), // Curator
   status: z.string().nullish(), // serversets
-  Op: z.number().nullish(), // gRPC: 1 deletes
+  Op: z.number().nullish(), // gRPC: 1 means that the address was deleted
   payload: z.unknown().optional(),
 })
 type Fields = z.output<typeof Fields>
 
 /**
- * The purely descriptive fields of an entry. They are ignored without a notice, because nobody expects
- * them to affect a balancer.
+ * The fields of an entry that are purely descriptive. They are ignored silently, because nobody expects
+ * them to affect a load balancer.
  */
 const DESCRIPTIONS = new Set(
   'name id tags labels Metadata registrationTimeUTC serviceType uriSpec additionalEndpoints shard ttl text'.split(
@@ -67,6 +67,10 @@ export function readStored(name: string, value: Buffer, usesTls: boolean): Parse
   return typeof found === 'string' ? { refused: `${quoteLine(name) ?? 'an entry'} ${found}` } : found
 }
 
+/**
+ * Combines parsed entries into one list. `whyEmpty` is only included if there are no entries at all,
+ * not even refused ones.
+ */
 export function joinReadings(readings: Iterable<ParsedEntry>, whyEmpty: string): Entries {
   const entries: Entry[] = []
   const refused: string[] = []
@@ -93,11 +97,15 @@ export function toStoredName(id: string): string {
   return encodeURIComponent(id).replaceAll('%3A', ':')
 }
 
-/** @returns the fields of the value, or what is wrong with it */
+/**
+ * Decodes a stored value into an object. A plain address is returned as `{ address }`.
+ * @returns the value's fields, or a message that says what is wrong with the value
+ */
 function documentIn(value: Buffer): object | string {
   if (value.length > VALUE_BYTES_MAX) return `is larger than ${VALUE_BYTES_MAX / 2 ** 10} KiB`
   const text = value.toString().trim()
-  // Curator writes its own IP address into each node that gets no data.
+  // Treat a bare IP address like an empty value, because Curator writes its own IP address into every
+  // node that is created without data.
   if (text === '' || isIP(text) !== 0) return {}
   if (!text.startsWith('{')) {
     const address = text.replace(/^"(.*)"$/, '$1')
@@ -135,7 +143,8 @@ function toEntry(name: string, document: object, usesTls: boolean): ParsedEntry 
 }
 
 function readAddress(text: string, usesTls: boolean) {
-  // The pattern matches any text. One that can fail would try each split, for 5 ms with one entry.
+  // This pattern deliberately matches any string. A pattern that could fail would backtrack through
+  // every possible split, which can take 5 ms for a single entry.
   const [, written = 'tcp', authority = '', path = ''] =
     /^(?:(\w{1,9}):\/\/)?([^/?#]*)(.*)$/s.exec(text) ?? []
   const scheme = written.toLowerCase()

@@ -2,11 +2,14 @@
  * An orchestrator's object that has replicas: a Swarm service, a Nomad group or a Kubernetes deployment.
  */
 export interface Workload {
-  /** @throws an error whose message is a part of a sentence for the operator */
+  /**
+   * Reads the workload's current state from the orchestrator.
+   * @throws an error whose message can be embedded in a sentence for the operator
+   */
   observe(signal: AbortSignal): Promise<WorkloadState>
   /**
-   * Sets the replica count. Does not wait for the replicas to start or stop.
-   * @throws an error whose message fits into a sentence for the operator
+   * Sets the replica count. It doesn't wait for replicas to start or stop.
+   * @throws an error whose message can be embedded in a sentence for the operator
    */
   scaleTo(replicas: number, signal: AbortSignal): Promise<void>
 }
@@ -22,7 +25,8 @@ export interface WorkloadState {
    */
   readonly autoscaler?: string | undefined
   /**
-   * Describes a rollout in progress, such as `a rolling update`. Muster does not scale until it ends.
+   * A description of the rollout in progress, such as `a rolling update`. Muster doesn't scale the
+   * workload until the rollout finishes.
    */
   readonly deployment?: string | undefined
 }

@@ -1,5 +1,6 @@
 /**
- * Decides which routes and servers from container labels a balancer accepts (docs/decisions/0020). Pure.
+ * Decides which routes and servers from container labels a load balancer accepts (docs/decisions/0020).
+ * This file does no I/O.
  */
 import { groupBy } from '../../base/tools/index.ts'
 import { balancer } from '../haproxy/config/schema.ts'
@@ -18,51 +19,58 @@ import {
 import type { AdmissionRefusal } from './sentences.ts'
 
 /**
- * The only pool settings that labels may set. With other settings, a member could refer to files on the
- * balancer, or use up its memory.
+ * The only pool settings that labels may set. Other settings would let a member refer to files on the
+ * load balancer, or exhaust its memory.
  */
 const SETTINGS_OF_LABELS = ['sticky', 'check', 'server_tls']
 const NOT_OF_LABELS = 'its agent sent names or settings that labels are not allowed to set'
 const TOO_MANY = `labels can define at most ${ROUTES_MAX} routes, and the remaining capacity is reserved for hosts that have only a few routes`
 /**
- * Above this total, the balancer saves the remaining room for members with few routes. A member then
- * gets more routes only if its own number stays at or below the number of free routes.
+ * Above this total number of routes, the load balancer reserves the remaining capacity for members that
+ * have few routes. A member then only gets more routes if it would have no more routes than remain
+ * free.
  */
 const ROUTES_NEARLY_FULL = 0.8 * ROUTES_MAX
 const NOT_FOUND =
   'http-request return status 404 content-type text/plain string "No site is configured for this domain.\\n"'
 const CHECK_INTERVAL_MS_MIN = 100
 
-/** The claims that `admit` decides about, and the facts that it needs beside the settings. */
+/** The claims that `admit` decides on, and the other facts that it needs besides the settings. */
 export interface AdmissionFacts {
-  /** The name of the member that runs this balancer. */
+  /** The name of the member that runs this load balancer. */
   readonly self: string
   readonly dashboardHost: string | undefined
   /** The routes that containers ask for, oldest claim first. */
   readonly claims: readonly RouteClaim[]
   readonly formerHosts: readonly string[]
-  /** The pools of `muster.yaml` that have ever had a server, or that a member has ever announced. */
+  /**
+   * The pools in the agent's configuration that have ever had a server, or that a member has ever
+   * announced.
+   */
   readonly usedPools: readonly string[]
-  /** HAProxy's error message for each claim that it refuses, by `claimKey`. */
+  /** HAProxy's error message for each claim that HAProxy refused, by `claimKey`. */
   readonly refusedByHaproxy: ReadonlyMap<string, string>
 }
 
-/** The decision of `admit`. */
+/**
+ * The result of `admit`: the routes and pools that were accepted, and the reasons for refusing the
+ * others.
+ */
 export interface Admission<T extends BalancerSettings = BalancerSettings> {
-  /** The balancer's settings, with the routes and pools of the admitted routes. */
+  /** The load balancer's settings, extended with the admitted routes and their pools. */
   readonly settings: T
-  /** The claims of which at least one route was admitted. */
+  /** The claims that have at least one admitted route. */
   readonly admitted: readonly RouteClaim[]
-  /** The host names of the admitted routes. */
+  /** The domains of the admitted routes. */
   readonly hosts: readonly string[]
   /**
-   * Maps each pool that labels have created to its display name: its first route, like
-   * `example.org/api`.
+   * The display name of each pool that was created from labels. The name is the pool's first route,
+   * such as `example.org/api`.
    */
   readonly titles: ReadonlyMap<string, string>
-  /** The claimed routes that are answered with 503, because no container may serve them. */
+  /** The claimed routes that respond with 503, because no container is allowed to serve them. */
   readonly blocked: ReadonlySet<string>
-  /** The default pools that answer 404, because they have never been used. */
+  /** The default pools that respond with 404, because they have never been used. */
   readonly unusedPools: readonly string[]
   readonly refusals: readonly AdmissionRefusal[]
 }
@@ -76,8 +84,8 @@ interface Route {
 }
 
 /**
- * Adds the routes from container labels to the balancer's settings, as far as these settings allow. The
- * routes of `muster.yaml` take precedence.
+ * Adds the routes from container labels to the load balancer's settings, as far as those settings
+ * allow. The routes in the agent's configuration take precedence.
  */
 export function admit<T extends BalancerSettings>(own: T, facts: AdmissionFacts): Admission<T> {
   const names = new HostNames(own, facts)
@@ -129,14 +137,17 @@ export function admit<T extends BalancerSettings>(own: T, facts: AdmissionFacts)
       }
     }
   const hosts = [...new Set(served.map(({ host }) => host))]
-  // A refused route must not block a part of a site that another host has got meanwhile.
+  // Refused routes respond with 503. Drop a refused route for a path if another host has been given
+  // that domain in the meantime, so that it can't block part of that host's site.
   const unserved = refusedRoutes
     .filter(({ route, replicas }) => !route.path || owners.rivalOf(route, replicas) === undefined)
     .map(({ route }): Route => ({ ...route, pool: NO_SITE_POOL }))
-  // Without its 503, a protected path of a served name would be open. So these routes have no limit.
+  // A refused route on a domain that is being served is exempt from the limit on routes. Without its
+  // 503, a path that should be protected would be served by the domain's other routes.
   const protectsPath = ({ host }: Route) => hosts.some(name => coversHost(name, host))
   const claimed = new Set([...hosts, ...unserved.map(({ host }) => host)])
-  // The other paths of a name belong to a wildcard, if one has them.
+  // If a served route already covers the remaining paths of a domain, for example through a wildcard,
+  // don't add a catch-all 503 route that would hide it.
   const hasWildcard = (host: string) =>
     claimed.has(host) &&
     served.some(route => (!route.path || route.host !== host) && coversHost(route.host, host))
@@ -165,8 +176,8 @@ export function admit<T extends BalancerSettings>(own: T, facts: AdmissionFacts)
 }
 
 /**
- * Switches the pool to `roundrobin` if its containers have weights. With `leastconn`, idle servers would
- * take turns, whatever their weights are.
+ * Switches the pool to `roundrobin` if its containers have weights. With `leastconn`, idle servers
+ * would take turns regardless of their weights.
  */
 function withBalance(settings: PoolSettings, replicas: readonly RouteClaim[]): PoolSettings {
   return replicas.some(({ hasWeights }) => hasWeights)
@@ -175,8 +186,8 @@ function withBalance(settings: PoolSettings, replicas: readonly RouteClaim[]): P
 }
 
 /**
- * Makes a route for each path in `except`. Each new route leads to the pool of the next best route that
- * matches the path. If no route matches, it leads to `NO_SITE_POOL`.
+ * Builds a route for each path in a route's `except` list. Each new route points to the pool of the
+ * next best route that matches the path, or to `NO_SITE_POOL` if there is none.
  * @param all every route, including the refused ones, with the most specific route first
  */
 function exceptionsOf({ host, except = [] }: Route, all: readonly Route[]): Route[] {
@@ -187,7 +198,8 @@ function exceptionsOf({ host, except = [] }: Route, all: readonly Route[]): Rout
       other =>
         coversPath(other.path ?? '', path) && !other.except?.some(left => coversPath(left, path)),
     )?.pool ?? NO_SITE_POOL
-  // A route for the exact name hides those of a wildcard. So their paths need routes, too.
+  // A route for an exact domain hides the routes of a matching wildcard, so the wildcard's paths need
+  // routes under the exact domain too.
   const ofWildcards = others
     .filter(other => other.host !== host)
     .flatMap(other => [other.path ?? '', ...(other.except ?? [])])
@@ -200,7 +212,7 @@ function exceptionsOf({ host, except = [] }: Route, all: readonly Route[]): Rout
 
 /**
  * Finds the frontends' default pools that are not in use. If all sites come from labels, only scanners
- * reach the default pool. Their requests must not wait for a server, and must not count as failed.
+ * reach the default pool, and their requests shouldn't wait for a server or count as failures.
  */
 function unusedDefaultPools(own: BalancerSettings, { usedPools }: AdmissionFacts): string[] {
   if (own.template !== 'slots' && own.template !== 'named') return []
@@ -232,16 +244,17 @@ function withNotFound<T extends BalancerSettings>(own: T, pools: readonly string
 }
 
 /**
- * Returns a key for a claim. It changes whenever a part of the claim changes that HAProxy could refuse.
+ * Returns a key that identifies a claim. The key changes whenever any part of the claim that HAProxy
+ * could refuse changes.
  */
 export function claimKey(claim: RouteClaim): string {
   return JSON.stringify([claim.member, groupKey(claim), claim.settings])
 }
 
 /**
- * True if a server may be in its pool. A pool that labels have created accepts only the servers of
- * members whose claim is admitted. A pool of `muster.yaml` accepts containers with labels only if it is
- * listed in `labels.pools`.
+ * Returns true if a server is allowed in its pool. A pool that was created from labels only accepts the
+ * servers of members whose claim was admitted. A pool in the agent's configuration only accepts labeled
+ * containers if the pool is listed in `labels.pools`.
  */
 export function isAdmitted(
   server: WantedServer,
@@ -255,8 +268,8 @@ export function isAdmitted(
 }
 
 /**
- * Decides which host names labels may claim. It compares the names that `muster.yaml` uses itself with
- * the names that `labels.hosts` opens to labels.
+ * Decides which domains labels may claim, by comparing the domains that the agent's configuration uses
+ * with the domains that `labels.hosts` opens to labels.
  */
 class HostNames {
   readonly #own: readonly string[]
@@ -271,7 +284,9 @@ class HostNames {
     this.#own = Object.values(frontends)
       .flatMap(ofFrontend)
       .concat(dashboardHost ?? [])
-    // A default pool gets all names that the settings do not list. So `*` would give its requests away.
+    // A default pool gets the requests for all domains that the settings don't list. If that pool
+    // restricts its servers with `allow_servers`, ignore `*`, which would let labels take over those
+    // requests.
     const isDefaultLimited = Object.values(frontends).some(
       ({ pool, mode }) => mode !== 'tcp' && pools[pool ?? '']?.allow_servers,
     )
@@ -280,9 +295,9 @@ class HostNames {
   }
 
   /**
-   * Returns why a member's labels may not claim `host`, or undefined if they may.
-   * A name in `muster.yaml` is open to labels if `labels.hosts` lists it, and closed if only the
-   * balancer's own settings use it. Of the names that match `host`, the most specific one decides.
+   * Returns the reason why a member's labels may not claim the domain `host`, or undefined if they may.
+   * A domain is open to labels if `labels.hosts` lists it, and closed if only the load balancer's other
+   * settings use it. If several patterns match `host`, the most specific one decides.
    */
   refusalOf(host: string, member: string): 'host-closed' | 'host-not-listed' | undefined {
     const best = (names: readonly string[]) =>
@@ -293,8 +308,9 @@ class HostNames {
   }
 
   /**
-   * Returns routes that send the balancer's own host names to the frontend's default pool. Without them,
-   * a wildcard from labels, such as `*.example.org`, would capture these names.
+   * Returns routes that send the domains in the load balancer's own settings to the frontend's default
+   * pool. Without these routes, a wildcard from labels, such as `*.example.org`, would capture those
+   * domains.
    */
   closedRoutesFor(routes: readonly Route[]): Route[] {
     return this.#own
@@ -304,12 +320,15 @@ class HostNames {
   }
 }
 
-/** Tracks which claim owns each route and each host name. */
+/** Tracks which claim owns each route and each domain. */
 class Owners {
   readonly #byRoute = new Map<string, RouteClaim>()
   readonly #byHost = new Map<string, RouteClaim[]>()
 
-  /** Records that a claim serves a route. @returns false if another replica already owns the route */
+  /**
+   * Records that a claim serves a route.
+   * @returns false if another replica already owns the route
+   */
   add(route: Route, claim: RouteClaim): boolean {
     this.#byHost.set(route.host, [...(this.#byHost.get(route.host) ?? []), claim])
     if (this.#byRoute.has(ownedKeyOf(route))) return false
@@ -326,8 +345,8 @@ class Owners {
 
   /**
    * Finds an earlier claim that prevents these replicas from getting the route. A member that owns a
-   * host name also reserves all other paths of that name. A member that owns a wildcard reserves all
-   * names below it.
+   * domain also reserves all other paths of that domain. A member that owns a wildcard reserves every
+   * domain that the wildcard matches.
    */
   rivalOf(route: Route, replicas: readonly RouteClaim[]): RouteClaim | undefined {
     const same = this.#byRoute.get(ownedKeyOf(route))
@@ -358,7 +377,7 @@ function ownedKeyOf(route: Route): string {
   return keyOf(route).replace(/\*$/, '')
 }
 
-/** Compares routes for sorting: the most specific host name first, then the longest path. */
+/** Compares routes for sorting: the most specific domain comes first, and then the longest path. */
 function byExactness(a: Route, b: Route): number {
   const lengthOf = ({ path }: Route) => withoutMark(path ?? '').length
   return (
@@ -369,15 +388,17 @@ function byExactness(a: Route, b: Route): number {
 }
 
 /**
- * Rates a host pattern: an exact name is highest, and a longer wildcard is higher than a shorter one.
+ * Rates how specific a domain pattern is. An exact domain rates highest, and a longer wildcard rates
+ * higher than a shorter one.
  */
 function exactness(pattern: string): number {
   return pattern.startsWith('*') ? pattern.length : Number.MAX_SAFE_INTEGER
 }
 
 /**
- * Validates a claim's routes and settings with the schema of `muster.yaml`, and adds the defaults.
- * `routes` or `settings` is undefined in the result if it is invalid.
+ * Validates a claim's routes and settings against the schema of the `balancer` settings, and fills in
+ * the defaults. In the result, `routes` or `settings` is undefined if that part of the claim is
+ * invalid.
  */
 function complete({ pool, routes, settings }: RouteClaim) {
   const parse = (given: object) =>
@@ -427,7 +448,8 @@ function withRoutes<T extends BalancerSettings>(
       frontend.mode === 'tcp' ? frontend : { ...frontend, routes: [...frontend.routes, ...added] },
     ]
   })
-  // Requests to this pool do not wait, because it never gets a server.
+  // Requests to this pool fail immediately instead of waiting for a server, because the pool never gets
+  // one.
   const noSite = balancer.parse({ pools: { none: { hold: { time: '0s' }, slots: 1 } } }).pools['none']
   const added = Object.fromEntries(labelPools.toSorted(([a], [b]) => (a < b ? -1 : 1)))
   const pools = Object.assign(Object.create(null), own.pools, added, {

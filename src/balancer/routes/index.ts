@@ -1,7 +1,8 @@
 /**
- * routes: makes routes from the labels of containers, and decides which of them a balancer takes. `labels/` reads
- * the labels of Traefik, Caddy, nginx-proxy and Muster. `LabelRoutes` admits routes and servers. The routes of
- * `muster.yaml` always come first. This module knows no container engine, and no other host.
+ * Builds routes from container labels, and decides which of them a load balancer accepts. `labels/`
+ * parses the labels of Traefik, Caddy, nginx-proxy and Muster. `LabelRoutes` decides which routes and
+ * servers are admitted. The routes in the agent's configuration always take precedence. This module
+ * does no I/O, so it talks neither to Docker nor to other hosts.
  */
 export { type LabeledServerStatus, labeledServers, type MemberContainers } from './labeled-servers.ts'
 export { LabelRoutes, type RoutePlan } from './label-routes.ts'

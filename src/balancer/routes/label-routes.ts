@@ -8,25 +8,35 @@ import { LABEL_POOL_PREFIX, type RouteClaim } from './route-group.ts'
 import { type AdmissionRefusal, type RouteAlert, routeSentence } from './sentences.ts'
 
 /**
- * Provides the routes that containers ask for. After a change of `claims`, the balancer's settings must
- * be applied again.
+ * Provides the routes that containers ask for. Whenever `claims` changes, the load balancer's settings
+ * must be applied again.
  */
 export interface RouteSource {
   /** The routes that containers ask for, oldest claim first. */
   readonly claims: readonly RouteClaim[]
-  /** Host names that were claimed before. Their requests must not fall through to another pool. */
+  /** Domains that were claimed in the past. Requests for them must not fall through to another pool. */
   readonly formerHosts: readonly string[]
-  /** The pools of `muster.yaml` that have ever had a server, or that a member has ever announced. */
+  /**
+   * The pools in the agent's configuration that have ever had a server, or that a member has ever
+   * announced.
+   */
   readonly usedPools: readonly string[]
-  /** Adds to `formerHosts`. @param hosts the host names of the routes that are admitted now */
+  /**
+   * Adds domains to `formerHosts`.
+   * @param hosts the domains of the routes that are currently admitted
+   */
   remember(hosts: readonly string[]): void
-  /** Adds to `usedPools`. @param pools the pools of `muster.yaml` that have a server or a member now */
+  /**
+   * Adds pools to `usedPools`.
+   * @param pools the pools in the agent's configuration that currently have a server or are announced
+   *   by a member
+   */
   rememberPools(pools: readonly string[]): void
 }
 
 interface LabelRoutesDeps {
   readonly log: Log
-  /** The name of the member that runs this balancer. */
+  /** The name of the member that runs this load balancer. */
   readonly self: string
   readonly dashboardHost: string | undefined
   readonly source: RouteSource
@@ -34,30 +44,39 @@ interface LabelRoutesDeps {
   readonly containers: () => readonly MemberContainers[]
 }
 
-/** The balancer's settings with the admitted label routes. `LabelRoutes.activate` applies a plan. */
+/**
+ * The load balancer's settings, extended with the admitted routes from labels. `LabelRoutes.activate`
+ * applies a plan.
+ */
 export interface RoutePlan<T extends BalancerSettings> extends Admission<T> {
-  /** The settings without label routes. */
+  /** The settings as they were configured, without any routes from labels. */
   readonly own: T
-  /** HAProxy's error message for each claim that it refuses with the settings `own`, by `claimKey`. */
+  /**
+   * HAProxy's error message for each claim that HAProxy refuses in combination with the settings in
+   * `own`, by `claimKey`.
+   */
   readonly refusedByHaproxy: ReadonlyMap<string, string>
 }
 
 const LOGGED_REFUSALS_MAX = 20
 
-/** Tracks which routes and servers from container labels a balancer has accepted or refused. No I/O. */
+/**
+ * Tracks which routes and servers from container labels a load balancer has accepted or refused. This
+ * class does no I/O.
+ */
 export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   readonly #deps: LabelRoutesDeps
   #active: RoutePlan<T>
   /**
-   * The display names of the old and the new pools, set only while a plan is being applied. HAProxy
-   * already has the new pools before its reload has ended.
+   * The display names of both the old and the new pools, set only while a plan is being applied. They
+   * are needed because HAProxy already has the new pools before its reload finishes.
    */
   #nextTitles: ReadonlyMap<string, string> | undefined
   #refusedServers: AdmissionRefusal[] = []
-  /** The admitted servers that labels have announced. */
+  /** The admitted servers that come from container labels. */
   #labeled: readonly WantedServer[] = []
 
-  /** @param own the first settings, without label routes */
+  /** @param own the initial settings, without any routes from labels */
   constructor(own: T, deps: LabelRoutesDeps) {
     this.#deps = deps
     this.#active = this.#admit(own, new Map())
@@ -67,15 +86,15 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
     return this.#active
   }
 
-  /** Maps each pool that labels have created to its display name, such as `example.org/api`. */
+  /** Returns the display name, such as `example.org/api`, of each pool that was created from labels. */
   titles(): ReadonlyMap<string, string> {
     return this.#nextTitles ?? this.#active.titles
   }
 
   /**
-   * Adds the current label routes to the settings in `own`. Leaves out the routes that HAProxy has
-   * refused before. If the settings have changed, these routes are tried again, because HAProxy may now
-   * accept them.
+   * Returns a plan that adds the current routes from labels to the settings in `own`. Routes that
+   * HAProxy refused earlier are left out, unless the settings have changed, because HAProxy may accept
+   * them with the new settings.
    */
   plan(own: T): RoutePlan<T> {
     if (JSON.stringify(own) !== JSON.stringify(this.#active.own)) return this.#admit(own, new Map())
@@ -88,8 +107,9 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
 
   /**
    * Finds the routes that make HAProxy refuse a plan, and returns a plan without them.
-   * @param refusalOf lets HAProxy check settings, and returns its error message if it refuses them
-   * @returns undefined if no route is the cause
+   * @param refusalOf has HAProxy validate the settings, and returns HAProxy's error message if it
+   *   refuses them
+   * @returns undefined if the refusal isn't caused by a route
    */
   async planWithoutRefused(
     { own, refusedByHaproxy: known }: RoutePlan<T>,
@@ -102,9 +122,9 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   }
 
   /**
-   * Activates a plan, and logs its new refusals.
-   * @param apply gives the settings to HAProxy
-   * @throws the errors of `apply`. Then the previous plan stays active
+   * Activates a plan, and logs any refusals that are new.
+   * @param apply passes the settings to HAProxy
+   * @throws whatever `apply` throws, in which case the previous plan stays active
    */
   async activate<R>(plan: RoutePlan<T>, apply: (settings: T) => Promise<R>): Promise<R> {
     this.#nextTitles = new Map([...this.#active.titles, ...plan.titles])
@@ -120,8 +140,8 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   }
 
   /**
-   * Returns the servers, and marks each server that is not allowed in its pool as withdrawn. Records the
-   * reasons for `alerts`.
+   * Returns the given servers, with each server that isn't allowed in its pool marked as withdrawn. The
+   * reasons are recorded for `alerts`.
    * @param isFrontend returns true if HAProxy itself listens at an address
    */
   admitServers(
@@ -134,12 +154,14 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
       const isLoop = isFrontend(server)
       if (!isLoop && isAdmitted(server, this.#active.own, this.#active)) return server
       const who = { member, pool, server: server.name, address: formatAddress(server) }
-      // The refusal of a route already names its container.
+      // Don't report a server that is refused by a pool created from labels, because the refusal of its
+      // route already names the container.
       if (liveness === 'alive' && (isLoop || !pool.startsWith(LABEL_POOL_PREFIX)))
         this.#refusedServers.push({ code: isLoop ? 'server-is-frontend' : 'pool-closed', ...who })
       return { ...server, liveness: 'withdrawn' }
     })
-    // `ServerTable` keeps these servers out. Here they only get their alert.
+    // Servers that `allow_servers` excludes are kept out of their pool by `ServerTable`. Here we only
+    // record an alert for them.
     const isAllowed = allowedIn(this.#active.own.pools)
     for (const server of admitted.filter(server => server.liveness === 'alive' && !isAllowed(server))) {
       const { host: member, name, pool, ip } = server
@@ -151,7 +173,8 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   }
 
   /**
-   * Notes the pools of `muster.yaml` that have a server or a member for the first time.
+   * Records the pools in the agent's configuration that have a server, or are announced by a member,
+   * for the first time.
    * @param emptyPools returns the pools that members announce without a server
    */
   rememberUsedPools(servers: readonly WantedServer[], emptyPools: () => readonly string[]): void {
@@ -188,7 +211,10 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
     ]
   }
 
-  /** Says for each container with labels, on all hosts, whether it is a server of this balancer, or why not. */
+  /**
+   * Returns the status of every labeled container on every host: whether it is a server of this load
+   * balancer, and if not, why.
+   */
   labeledServers(balancer: { status(): Pick<BalancerStatus, 'pools'> }): LabeledServerStatus[] {
     const all = this.#deps.containers().filter(({ containers }) => containers.length > 0)
     if (all.length === 0) return []

@@ -1,5 +1,5 @@
 /**
- * The description of containers with labels that a host sends to the balancers.
+ * The schema of the document in which a host describes its labeled containers to the load balancers.
  */
 import * as z from 'zod'
 import { RouteGroups, ROUTES_MAX, word } from './route-group.ts'
@@ -41,11 +41,14 @@ const Reason: z.ZodType<ContainerReason> = z.union([
  * One port of a container, with the routes that it asks for. The port is ready if it has no `reason`.
  */
 const LabeledPort = z.object({
-  /** The pool that the port serves. Undefined if the container cannot take these requests. */
+  /** The pool that the port serves. Undefined if the container can't serve the port's routes. */
   pool: word.optional(),
-  /** The routes, such as `example.org/api`. Empty if the port joins a pool of `muster.yaml`. */
+  /**
+   * The routes, such as `example.org/api`. Empty if the port joins a pool from the agent's
+   * configuration.
+   */
   routes: z.array(text).max(ROUTES_MAX),
-  /** `ip:port`, while the container runs. */
+  /** The address as `ip:port`. It is only set while the container is running. */
   address: word.optional(),
   reason: Reason.optional(),
 })

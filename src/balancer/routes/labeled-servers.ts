@@ -1,5 +1,6 @@
 /**
- * Reports for each container with labels whether it is a server of this balancer, or else why not. Pure.
+ * Reports whether each labeled container is a server of this load balancer, and if not, why. This file
+ * does no I/O.
  */
 import type { ReportContainer } from '../../cluster/api/index.ts'
 import type { Admission } from './admission.ts'
@@ -7,35 +8,40 @@ import type { LabeledContainer, LabeledPort } from './labeled-container.ts'
 import type { AdmissionRefusal, ContainerReason } from './sentences.ts'
 
 /**
- * One status row of a container: a group of its routes, and whether the balancer sends their requests to
- * the container.
+ * One row of a container's status: a group of the container's routes, and whether the load balancer
+ * sends requests for those routes to the container.
  */
 export interface LabeledServerStatus {
   readonly container: ReportContainer
-  /** For example `example.org/api`. */
+  /** The routes that this row covers, such as `example.org/api`. */
   readonly routes: readonly string[]
-  /** The container's pool for these routes. Undefined if no pool has accepted the container for them. */
+  /**
+   * The container's pool for these routes. Undefined if no pool has accepted the container for them.
+   */
   readonly pool?: string | undefined
-  /** `ip:port`, while the container runs. */
+  /** The address as `ip:port`. It is only set while the container is running. */
   readonly address?: string | undefined
   /**
-   * Why the container gets no requests. Undefined if all is well: the container is a server of `pool`.
-   * On a host without a balancer, it is enough that the container is announced.
+   * Why the container gets no requests. Undefined if the container is a server of `pool`. On a host
+   * without a load balancer, it is undefined as soon as the container is announced.
    */
   readonly reason?: ContainerReason | AdmissionRefusal | undefined
-  /** True if this balancer answers some of `routes` with 503, because no container may serve them. */
+  /**
+   * True if this load balancer responds to some of `routes` with 503, because no container is allowed
+   * to serve them.
+   */
   readonly isBlocked?: boolean
   /**
-   * A host name in `routes` that labels may not claim on this balancer. The container would get no
-   * requests for this name, even if `reason` were fixed.
+   * A domain in `routes` that labels may not claim on this load balancer. The container would get no
+   * requests for this domain even if the problem in `reason` were fixed.
    */
   readonly unlistedHost?: string | undefined
 }
 
-/** A balancer's decisions about label routes and their servers. */
+/** A load balancer's decisions about the routes and servers that come from labels. */
 export interface RouteDecisions {
   readonly admission: Admission
-  /** The servers that the balancer refuses. */
+  /** The servers that the load balancer refused. */
   readonly refusedServers: readonly AdmissionRefusal[]
   hasServer(pool: string, address: string): boolean
 }
@@ -49,7 +55,7 @@ export interface MemberContainers {
 
 /**
  * Returns the status of a member's containers, with at least one row for each container.
- * @param decided the balancer's decisions. Undefined on a host without a balancer
+ * @param decided the load balancer's decisions, or undefined on a host without a load balancer
  */
 export function labeledServers(
   { member, isAlive, containers }: MemberContainers,
@@ -71,7 +77,8 @@ export function labeledServers(
 
 /**
  * Returns the status rows for one port of a container.
- * @param unlisted maps each route of the member that was refused as `host-not-listed` to its host name
+ * @param unlisted the domain of each of the member's routes that was refused as `host-not-listed`, by
+ *   route
  */
 function judge(
   container: ReportContainer,
@@ -99,7 +106,8 @@ function judge(
       ? { container, routes: [refusal.route], reason: { ...refusal, container: container.name } }
       : [],
   )
-  // Each replica has the same refusals. A member must not get more rows than it has told routes.
+  // Deduplicate by route, because every replica has the same refusals. Also cap the number of rows at
+  // the number of routes that the member reported for this port.
   const byRoute = new Map(ofPool.map(row => [row.reason.route, row]))
   const refused = [...byRoute.values()].slice(0, Math.max(1, labeled.routes.length))
   const hasRoutes = labeled.routes.length > 0
@@ -112,7 +120,7 @@ function judge(
     ? admission.admitted.some(claim => claim.pool === pool && claim.member === container.host)
     : admission.settings.labels.pools.includes(pool)
   const hasServer = isOpen && address !== undefined && decided.hasServer(pool, address)
-  const ownReason = isAlive ? labeled.reason : undefined // the last news of a silent host may be old
+  const ownReason = isAlive ? labeled.reason : undefined // a failed host's last report may be outdated
   const reason =
     ownReason ??
     (refusal && { ...refusal, container: container.name }) ??

@@ -3,17 +3,18 @@ import { claimKey } from './admission.ts'
 import type { RouteClaim } from './route-group.ts'
 
 /**
- * The limit of HAProxy checks for one member. That is enough to find one bad claim among 500. If a
- * member has more bad claims, some of its good claims can be refused, too.
+ * The number of HAProxy configuration checks after which bisecting one member's claims stops. This is
+ * enough to find one bad claim among 500. If a member has more bad claims, some of its good claims may
+ * be refused too.
  */
 const CHECKS_PER_MEMBER_MAX = 20
 
 /**
  * Finds the claims that make HAProxy refuse its configuration, by bisecting the claims of each member.
- * @param refusalWith lets HAProxy check a configuration with only these claims. Returns HAProxy's error
- * message if it refuses
- * @returns the error message by `claimKey`. Empty if HAProxy also refuses the configuration without any
- * claim
+ * @param refusalWith has HAProxy check a configuration that contains only the given claims. Returns
+ *   HAProxy's error message, or undefined if the configuration is valid
+ * @returns the error message for each refused claim, keyed by `claimKey`. The map is empty if HAProxy
+ *   refuses the configuration even without any claims
  */
 export async function findRefusedRoutes(
   claims: readonly RouteClaim[],

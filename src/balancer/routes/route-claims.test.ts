@@ -1,4 +1,4 @@
-/** Which routes a balancer takes from labels, and where a request goes then. */
+/** Tests which routes a load balancer accepts from labels, and where requests are sent as a result. */
 import { expect, test } from 'vitest'
 import { silentLog } from '../../base/tools/index.ts'
 import { balancer } from '../haproxy/config/schema.ts'
@@ -22,7 +22,10 @@ const traefik = (service: string, rule: string, more = {}) => ({
   ...more,
 })
 
-/** The balancer `lb`. Its file of routes is in memory. */
+/**
+ * Simulates the load balancer `lb` with the given settings. Its saved routes are kept in memory instead
+ * of a file.
+ */
 function balancerWith(given: object) {
   const own = balancer.parse(given)
   let saved: unknown
@@ -51,7 +54,10 @@ function balancerWith(given: object) {
       routes = new RouteClaims(file, silentLog)
       await routes.load()
     },
-    /** Returns the container that gets a request, or else the pool. */
+    /**
+     * Returns the container that gets a request. If there is none, returns the pool, or `nobody` if no
+     * site gets the request.
+     */
     targetOf(name: string, path = '/') {
       const { settings, admitted } = admission()
       const [frontend] = Object.values(settings.frontends)

@@ -17,7 +17,10 @@ function textOf(groups: readonly RouteGroup[]): string {
   return texts.sort().join()
 }
 
-/** The routes that labels on all members ask for, in the order in which this balancer has learned them. */
+/**
+ * Stores the routes that members request through container labels, in the order in which this load
+ * balancer learned of them.
+ */
 export class RouteClaims implements RouteSource {
   readonly #file: RoutesFile
   readonly #log: Log
@@ -62,8 +65,8 @@ export class RouteClaims implements RouteSource {
   }
 
   /**
-   * The last 500 host names that this balancer has admitted from labels. A name stays in the list when
-   * its containers are gone.
+   * The last 500 domains that this load balancer accepted from labels. A domain stays in the list even
+   * after its containers are gone.
    */
   get formerHosts(): readonly string[] {
     return this.#formerHosts
@@ -86,7 +89,8 @@ export class RouteClaims implements RouteSource {
     if (groups === undefined)
       return this.#log.warn({ member }, 'a member sent invalid routes; keeping its previous ones')
     if (textOf(groups) === textOf(this.of(member))) return
-    // A group keeps its place as long as one of its replicas exists.
+    // Preserve the order of the claims: a group keeps its position as long as one of its replicas
+    // exists.
     const places = [...new Set(this.#claims.map(groupKey))]
     const others = this.#claims.filter(claim => claim.member !== member)
     const byKey = groupBy([...others, ...groups.map(group => ({ ...group, member }))], groupKey)
@@ -95,7 +99,10 @@ export class RouteClaims implements RouteSource {
     this.#changes.notify()
   }
 
-  /** Adds to `formerHosts`. @param hosts the host names of the routes that are admitted now */
+  /**
+   * Adds domains to `formerHosts`, and saves the list.
+   * @param hosts the domains of the routes that are currently accepted
+   */
   remember(hosts: readonly string[]): void {
     if (hosts.every(host => this.#formerHosts.includes(host))) return
     const gone = this.#formerHosts.filter(host => !hosts.includes(host))
@@ -103,7 +110,10 @@ export class RouteClaims implements RouteSource {
     this.#save()
   }
 
-  /** Empties `formerHosts`. The next apply adds the names that are still claimed. */
+  /**
+   * Empties `formerHosts`. The domains that are still claimed are added again the next time the
+   * configuration is applied.
+   */
   forgetFormerHosts(): void {
     if (this.#formerHosts.length === 0) return
     this.#formerHosts = []

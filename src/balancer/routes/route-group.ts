@@ -1,24 +1,31 @@
-/** The routes that containers ask for, as agents send and save them. */
+/**
+ * Schemas and helpers for the routes that containers request through labels, in the form in which
+ * agents send and save them.
+ */
 import * as z from 'zod'
 
 /** The name prefix of the pools that are created from container labels. */
 export const LABEL_POOL_PREFIX = 'site_'
 
 /**
- * The maximum number of routes from one member. It is also the most that a balancer accepts from all
- * members together.
+ * The maximum number of routes from one member. It is also the maximum that a load balancer accepts
+ * from all members together.
  */
 export const ROUTES_MAX = 500
-/** The limit of paths in one route's `except`. */
+/** The maximum number of paths in one route's `except` list. */
 export const EXCEPTIONS_MAX = 10
 const SETTINGS_CHARS_MAX = 1_000
 
 /**
- * A text from another member. It appears in messages, so it must have no spaces or control characters.
+ * A string received from another member. Because it appears in messages, it must not contain spaces or
+ * control characters.
  */
 export const word = z.string().regex(/^[!-~]{1,260}$/)
 
-/** Host and paths are written as in `muster.yaml`. `except` has paths below `path` that do not belong to the route. */
+/**
+ * A domain and an optional path, written as in `muster.yaml`. `except` lists the paths below `path`
+ * that are excluded from the route.
+ */
 const Route = z.object({
   host: word,
   path: word.optional(),
@@ -27,15 +34,15 @@ const Route = z.object({
 export type Route = Readonly<z.output<typeof Route>>
 
 /**
- * The routes that the containers of one pool ask for. Agents send these groups to the balancers, and the
- * balancers save them.
+ * The routes that the containers of one pool request. Agents send these groups to the load balancers,
+ * which save them.
  */
 export const RouteGroup = z.object({
   /** The name of the pool's oldest container. */
   container: word,
   /**
-   * The pool that gets the requests. If it is undefined, the routes are blocked: the container cannot
-   * serve them, and no other site may get their requests.
+   * The pool that gets the requests. If it is undefined, the routes are blocked, because the container
+   * cannot serve them and their requests must not go to another site.
    */
   pool: word.optional(),
   routes: z.array(Route),
@@ -56,14 +63,14 @@ export const RouteClaim = RouteGroup.extend({ member: z.string() })
 export type RouteClaim = z.output<typeof RouteClaim>
 
 /**
- * Returns a key from a group's pool and routes. Containers with the same key are replicas of each other,
- * even on different members.
+ * Builds a key from a group's pool and routes. Containers with the same key are replicas of each other,
+ * even if they run on different members.
  */
 export function groupKey({ pool = '', routes }: RouteGroup): string {
   return [pool, ...routes.map(ruleKey).sort()].join(' ')
 }
 
-/** Returns a route's host and path as one text, such as `example.org/api`. */
+/** Returns a route's domain and path as one string, such as `example.org/api`. */
 export function routeKey({ host, path = '' }: Route): string {
   return host + path.replace(/\/+$/, '')
 }
@@ -78,14 +85,20 @@ export function withoutMark(path: string): string {
   return path.replace(/[*$]$/, '')
 }
 
-/** True if each request that fits `inner` also fits `outer`. An empty path fits all requests. */
+/**
+ * Returns true if every request that matches the path pattern `inner` also matches `outer`. An empty
+ * path matches all requests.
+ */
 export function coversPath(outer: string, inner: string): boolean {
   if (outer.endsWith('$')) return inner === outer
   if (outer.endsWith('*')) return inner.startsWith(withoutMark(outer))
   return outer === '' || inner === outer || inner === `${outer}$` || inner.startsWith(`${outer}/`)
 }
 
-/** True if `pattern` matches `host`. @param pattern a host name, `*.example.org`, or `*` */
+/**
+ * Returns true if `pattern` matches `host`.
+ * @param pattern a domain, a wildcard such as `*.example.org`, or `*`
+ */
 export function coversHost(pattern: string, host: string): boolean {
   return pattern.startsWith('*') ? host.endsWith(pattern.slice(1)) : pattern === host
 }

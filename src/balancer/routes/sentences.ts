@@ -1,4 +1,7 @@
-/** Says why a container with labels gets no requests, and why a balancer refuses a route or a server. */
+/**
+ * Messages that explain why a labeled container gets no requests, and why a load balancer refuses a
+ * route or a server.
+ */
 import {
   type AlertTypes,
   ifKnown,
@@ -13,8 +16,8 @@ import { CANNOT_ASK, NO_KEY } from '../../cluster/node/sentences.ts'
 import { applicationOf } from '../../cluster/tags/tags.ts'
 
 /**
- * Why a container with labels gets no requests. The container's host determines the reason, except for
- * `container-host-silent` and `container-not-taken`, which the balancer sets.
+ * Why a labeled container gets no requests. The container's host determines the reason, except for
+ * `container-host-silent` and `container-not-taken`, which the load balancer sets.
  */
 export type ContainerReason =
   | {
@@ -22,23 +25,21 @@ export type ContainerReason =
     }
   | { readonly code: 'container-stopped'; readonly exitStatus?: number | undefined }
   | { readonly code: 'container-starting'; readonly port: number }
-  /**
-   * The container's health check has not passed. `output` is the last line that the check has printed.
-   */
+  /** The container's health check has not passed. `output` is the last line that the check printed. */
   | {
       readonly code: 'container-unchecked' | 'container-unhealthy' | 'container-check-broken'
       readonly output?: string | undefined
-      /** True if the container's port has answered Muster's own probe. */
+      /** True if the container's port responded to Muster's own probe. */
       readonly isAnswering?: boolean | undefined
     }
   | { readonly code: 'container-port-silent'; readonly port: number; readonly problem: string }
   /**
-   * The labels name the wrong port: `port`, which is published on the host. They must name `innerPort`,
-   * the port in the container.
+   * The labels specify `port`, which is the port published on the host. They should specify
+   * `innerPort`, the port inside the container.
    */
   | { readonly code: 'container-port-outer'; readonly port: number; readonly innerPort: number }
   /**
-   * Only the balancer on the container's own host can reach the port. `ip` is set if the port is
+   * Only the load balancer on the container's own host can reach the port. If `ip` is set, the port is
    * published, but only on that address.
    */
   | { readonly code: 'container-unpublished'; readonly port: number; readonly ip?: string | undefined }
@@ -47,7 +48,9 @@ export type ContainerReason =
   | { readonly code: 'container-of-swarm' }
   | { readonly code: 'container-host-silent' | 'container-not-taken' }
 
-/** Why a balancer refuses a route or a server that a member's labels or tags ask for. */
+/**
+ * Why a load balancer refuses a route or a server that a member requests through its labels or tags.
+ */
 export type AdmissionRefusal = { readonly member: string } & (
   | ({ readonly container: string; readonly route: string; readonly pool?: string | undefined } & (
       | { readonly code: 'host-not-listed' | 'host-closed'; readonly host: string }
@@ -72,18 +75,21 @@ export type AdmissionRefusal = { readonly member: string } & (
   | { readonly code: 'member-unconfirmed'; readonly server: string; readonly address: string }
 )
 
-/** An alert about container labels: they are wrong, are refused, or cannot be fetched. */
+/** An alert about container labels that are invalid, were refused, or cannot be fetched. */
 export type RouteAlert =
   | AdmissionRefusal
   /** A container has labels that have no effect, or not the intended effect. */
   | { readonly code: 'container-labels'; readonly container: string; readonly problems: string }
-  /** Containers have routes, but other balancers cannot fetch them, because there is no cluster key. */
+  /**
+   * Containers define routes, but other load balancers cannot fetch those routes because no cluster key
+   * is set.
+   */
   | { readonly code: 'routes-without-key' }
-  /** A host has containers with labels, but this balancer's settings give labels no effect. */
+  /** A host has labeled containers, but this load balancer isn't configured to use labels. */
   | { readonly code: 'labels-unused'; readonly host: string }
-  /** This balancer cannot read the list of containers that a host has sent. */
+  /** This load balancer cannot parse the list of containers that a host sent. */
   | { readonly code: 'containers-untold'; readonly host: string }
-  /** This agent cannot get the list of containers from its container engine. */
+  /** This agent cannot get the list of containers from Docker. */
   | { readonly code: 'containers-unseen'; readonly problem: string }
   /** Containers in a pool with `balance: leastconn` have different weights. */
   | { readonly code: 'weights-need-load'; readonly pool: string }

@@ -1,11 +1,14 @@
-/** Finds out which balancers are active for one address, from reports that come late or not at all. Pure. */
+/**
+ * Determines which load balancers are active for one virtual IP, based on reports that may be delayed
+ * or lost. Does no I/O.
+ */
 import { NAME_CHARS_MAX, type Transfer, type Other, OTHERS_MAX, type VipReport } from './report.ts'
 import type { AddressProblem, Move, MoveCause } from './status.ts'
 
-/** A balancer's statement that it is the active balancer for the address. */
+/** A load balancer's announcement that it is active for the virtual IP. */
 export interface Claim {
   readonly node: string
-  /** The time at which the balancer became active. */
+  /** The time at which the load balancer became active. */
   readonly sinceMs: number
   readonly cause: MoveCause
   readonly heardAtMs: number
@@ -13,12 +16,13 @@ export interface Claim {
 }
 
 /**
- * Two claims are a conflict only if both balancers still repeat them this long after the overlap began.
+ * Two overlapping claims count as a conflict only if both load balancers are still repeating them this
+ * long after the overlap began.
  */
 const CONFIRM_MS = 300
 /**
- * Replaces `CONFIRM_MS` during a planned move. It is longer, because the report of the former active
- * balancer can be late on a busy machine.
+ * Used instead of `CONFIRM_MS` during a switchover. It is longer because the report from the previously
+ * active load balancer can be delayed on a busy machine.
  */
 const CONFIRM_PLANNED_MS = 2_000
 const NONE_ACTIVE_AFTER_MS = 1_000
@@ -28,15 +32,15 @@ export class ActiveBalancers {
   readonly #ip: string
   #names: readonly string[] = []
   /**
-   * The balancers that claimed the address in the last `look`, as JSON, and the time since which this
-   * list has not changed.
+   * The load balancers that claimed the virtual IP in the last call to `look` (as a JSON list), and the
+   * time at which that list last changed.
    */
   #claimants = { key: '', sinceMs: 0 }
   #conflict: { readonly active: readonly string[]; readonly atMs: number } | undefined
   #last: string | undefined
   #lastSeenAtMs: number
 
-  /** @param last the active balancer that the previous agent on this host knew */
+  /** @param last the active load balancer according to the previous agent on this host */
   constructor(ip: string, last: string | undefined, nowMs: number) {
     this.#ip = ip
     this.#last = last
@@ -47,12 +51,15 @@ export class ActiveBalancers {
     return this.#names
   }
 
-  /** The most recent balancer that was the only active one. */
+  /** The load balancer that was most recently the only active one. */
   get last(): string | undefined {
     return this.#last
   }
 
-  /** @returns the move, if the address has a new active balancer */
+  /**
+   * Updates the list of active load balancers from the current claims, and records any conflict.
+   * @returns the move, if a different load balancer is now the only active one
+   */
   look(claims: readonly Claim[], others: readonly Other[], nowMs: number): Move | undefined {
     const active = this.#believed(claims, nowMs)
     this.#names = active.map(({ node }) => node).sort()
@@ -69,12 +76,16 @@ export class ActiveBalancers {
   }
 
   noteConflict(active: readonly string[], atMs: number): void {
-    // Any member can add names by gossip. Other balancers would refuse a report that exceeds its limits.
+    // Limit the number and length of the names, because any member can add names through gossip, and
+    // other load balancers would reject a report that exceeds the limits.
     const names = active.slice(0, OTHERS_MAX + 1).map(name => name.slice(0, NAME_CHARS_MAX))
     this.#conflict = { active: names.sort(), atMs }
   }
 
-  /** Returns the last conflict, in which several balancers were active. It expires after ten minutes. */
+  /**
+   * Returns the most recent conflict, in which several load balancers were active at once. Returns
+   * undefined if there was none in the last ten minutes.
+   */
   conflict(nowMs: number): VipReport['conflict'] {
     if (this.#conflict === undefined || nowMs - this.#conflict.atMs > CONFLICT_SHOWN_MS)
       return undefined
@@ -82,14 +93,15 @@ export class ActiveBalancers {
     return { active: [...this.#conflict.active], agoMs }
   }
 
-  /** Returns how long no balancer has been active, ms. */
+  /** Returns how long the virtual IP has been without an active load balancer, or 0 if it has one. */
   vacantMs(nowMs: number): number {
     return this.#names.length > 0 ? 0 : nowMs - this.#lastSeenAtMs
   }
 
   /**
-   * Returns the problems "no active balancer" and "several active balancers", if they apply.
-   * @param mayMissOne true if this balancer cannot see all balancers, so an unseen one may be active
+   * Returns the problems `vip-none-active` and `vip-two-active`, if they apply.
+   * @param mayMissOne true if this load balancer cannot see all the others, so that an unseen load
+   *   balancer may be active
    */
   problems(mayMissOne: boolean, nowMs: number): AddressProblem[] {
     const [ip, conflict] = [this.#ip, this.conflict(nowMs)]
@@ -101,9 +113,9 @@ export class ActiveBalancers {
   }
 
   /**
-   * Returns the claims to believe. Normally that is only the newest claim, because older claims are
-   * outdated. If several balancers still repeat their claims after `CONFIRM_MS`, there is a real
-   * conflict, and all these claims are returned.
+   * Returns the claims that are considered valid. Normally that is only the newest claim, because it
+   * supersedes the older ones. If several load balancers are still repeating their claims after
+   * `CONFIRM_MS`, the conflict is real, and all of their claims are returned.
    */
   #believed(claims: readonly Claim[], nowMs: number): Claim[] {
     const key = JSON.stringify(claims.map(({ node }) => node).sort())
@@ -116,9 +128,10 @@ export class ActiveBalancers {
   }
 
   /**
-   * True if a reported conflict is newer than the stored conflict. If both name the same balancers, the
-   * reported one must be over 5 s newer. Network delay makes each reported time look a little later. So
-   * without this margin, balancers would renew a conflict from each other's reports for ever.
+   * Returns true if a reported conflict is newer than the stored conflict. If both involve the same
+   * load balancers, the reported conflict must be more than 5 s newer. Network delay makes each
+   * reported time look slightly later, so without this margin the load balancers would keep renewing a
+   * conflict from each other's reports forever.
    */
   #isNews(active: readonly string[], atMs: number): boolean {
     if (this.#conflict === undefined) return true

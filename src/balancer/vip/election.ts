@@ -1,17 +1,21 @@
 /**
- * Decides this balancer's role for one shared address. Pure: facts go in, and what keepalived and the
- * kernel should do comes out.
+ * Decides this load balancer's role for one virtual IP. It does no I/O: it takes the observed facts,
+ * and returns what keepalived and the kernel should do.
  *
- * A planned move has four steps. Each is a change in a report, so a lost report or a new agent does no harm.
- * 1. The active balancer begins a `transfer` (`planned-move.ts`).
- * 2. The successor is `taking`: it begins to forward packets of unknown connections to the active balancer.
- * 3. The successor raises its priority, and keepalived moves the address.
- * 4. The former active balancer `isDraining` until its last connection ends, for at most an hour. Until then,
- * it receives the forwarded packets.
+ * A planned move (switchover) has four steps. Each step is a change in the state that a load balancer
+ * reports, so a lost report or a restart of the agent does no harm.
+ * 1. The active load balancer begins a `transfer` (`planned-move.ts`).
+ * 2. The successor enters the role `taking`, and starts forwarding the packets of unknown connections
+ *    to the active load balancer.
+ * 3. The successor raises its priority, and keepalived moves the virtual IP.
+ * 4. The previously active load balancer drains (`isDraining`) until its last connection closes, for at
+ *    most an hour. During that time, it receives the forwarded packets.
  *
- * Packets are forwarded to one balancer only. So a move to a third balancer waits for the end of step 4.
+ * Packets can only be forwarded to one load balancer, so a move to a third load balancer waits until
+ * step 4 has finished.
  *
- * With `failover.hook`, `reported-vrrp.ts` stands for keepalived, and step 4 lasts until the visitors have moved.
+ * If `failover.hook` is set, `reported-vrrp.ts` takes the place of keepalived, and step 4 lasts until
+ * the clients have moved to the successor.
  */
 import * as z from 'zod'
 import { ActiveBalancers, type Claim } from './active-balancers.ts'
@@ -46,33 +50,33 @@ import { targetOf } from './successor.ts'
 import type { ElectionView, WantedVip } from './view.ts'
 import { VrrpPeers } from './vrrp-peers.ts'
 
-/** The part of the state that the next agent on this host needs. */
+/** The part of the election's state that is saved for the next agent on this host. */
 export const memory = z.object({
   /**
-   * True once it is certain that no machine outside the balancers uses the address. Only then does
-   * Muster add or remove the address.
+   * True once it is certain that no machine other than the load balancers uses the virtual IP. Muster
+   * doesn't add or remove the virtual IP before then.
    */
   isVerified: z.boolean(),
   isListening: z.boolean(),
   isDraining: z.boolean(),
   lastActive: z.string().optional(),
   /**
-   * The transfer that this balancer is accepting. It is saved, because keepalived can complete the move
-   * while no agent runs.
+   * The transfer that this load balancer is accepting. It is saved because keepalived can complete the
+   * move while no agent is running.
    */
   taking: z.object({ from: z.string(), offer: transferSchema }).optional(),
-  /** Details of how this balancer became active. Undefined while it is not active. */
+  /** How this load balancer became active. Undefined while it is not active. */
   active: z
     .object({
       cause: z.enum(MOVE_CAUSES),
       /**
-       * This balancer's health at the time when an operator moved the address here. The operator's
-       * choice holds until the health changes.
+       * This load balancer's health at the time when an operator moved the virtual IP to it. The
+       * operator's choice is respected until the health changes.
        */
       chosenAs: z.enum(HEALTH).optional(),
       /**
-       * The previous active balancer. It is cleared when that balancer reports that it has neither the
-       * address nor connections.
+       * The previously active load balancer. This is cleared once that load balancer reports that it
+       * has neither the virtual IP nor open connections.
        */
       former: z.object({ node: z.string(), priority: z.int(), isPlanned: z.boolean() }).optional(),
     })
@@ -81,8 +85,8 @@ export const memory = z.object({
 export type Memory = z.output<typeof memory>
 
 /**
- * A transfer of the address that this balancer is accepting. It was first seen at `sinceMs`, and last seen
- * at `seenAtMs`.
+ * A transfer of the virtual IP that this load balancer is accepting. The transfer was first seen at
+ * `sinceMs` and last seen at `seenAtMs`.
  */
 interface Taking {
   readonly from: string
@@ -93,44 +97,53 @@ interface Taking {
 
 const NEW: Memory = { isVerified: false, isListening: true, isDraining: false }
 /**
- * The longest time that a move waits for the stick tables to reach the successor. The wait must end
- * before the transfer expires. Otherwise a balancer that stops would break all its connections.
+ * The longest time that a move waits for the stick tables to reach the successor. It must be shorter
+ * than the transfer's lifetime, because if the transfer expired first, a stopping load balancer would
+ * break all its connections.
  */
 const LEARNING_MS_MAX = 3_000
 /**
- * A successor continues the takeover this long after the transfer has disappeared. The transfer can disappear
- * before the successor sees the address on its interface.
+ * How long a successor continues its takeover after the transfer has disappeared from the active load
+ * balancer's report. The transfer can disappear before the successor sees the virtual IP on its own
+ * interface.
  */
 const TAKING_LINGER_MS = 1_000
 /**
- * The longest expected delay from the loss of the address until the successor reports that it is active.
+ * The longest expected delay between losing the virtual IP and receiving the successor's report that it
+ * is active.
  */
 const SUCCESSOR_REPORT_MS_MAX = 3_000
-/** The time that a successor gets to raise its priority. VRRP's own takeover time is added to it. */
+/** The time allowed for a successor to raise its priority, not including VRRP's own takeover time. */
 const SUCCESSOR_PRIORITY_MS = 1_000
 /**
- * The shortest drain after the loss of the address. During this time, packets that are still in flight
- * can open new connections on the former active balancer.
+ * The minimum duration of the drain after losing the virtual IP. During this time, packets that are
+ * still in flight can open new connections on the previously active load balancer.
  */
 const DRAIN_MS_MIN = 1_000
-/** The longest drain. Otherwise one WebSocket could hold up the next move for ever. */
+/**
+ * The maximum duration of a drain. Without this limit, a single WebSocket could block the next move
+ * forever.
+ */
 const DRAIN_MS_MAX = 3_600_000
 /**
- * A balancer keeps counting its connections this long after it has lost the address. Routers with an
- * outdated ARP cache can still send new connections to this balancer.
+ * How long a load balancer keeps counting its connections after it lost the virtual IP. Routers with an
+ * outdated ARP cache may still send it new connections during this time.
  */
 const COUNT_MS = 60_000
 /**
- * The length of one turn. Balancers in the role `listening` take turns to claim a vacant address,
- * because they may not hear each other.
+ * Load balancers in the role `listening` take turns to claim a virtual IP that nobody holds, because
+ * they may not receive each other's VRRP packets. This is the length of one turn.
  */
 const TURN_MS = 1_500
-/** Two balancers were in conflict if both were active for this time. */
+/**
+ * Two load balancers count as having been in conflict if both were active at once for at least this
+ * long.
+ */
 const OVERLAP_MS_MIN = 1_000
 /**
- * The time until a balancer's health shows that it is cut off from the network. A backup that is cut off
- * hears no VRRP, and becomes active by mistake. So for this time, a balancer that has taken over without
- * a planned move gives way if the former active balancer returns.
+ * How long it takes until a load balancer's health shows that it is cut off from the network. A standby
+ * that is cut off receives no VRRP packets, and so becomes active by mistake. For this long after an
+ * unplanned takeover, it therefore yields if the previously active load balancer reappears.
  */
 const CUT_NOTICED_MS = 10_000
 
@@ -141,11 +154,14 @@ export class Election {
   readonly #plannedMove = new PlannedMove()
   readonly #peers = new VrrpPeers()
   #activeSinceMs: number
-  /** The time at which this balancer began to wait for its turn to take a vacant address. */
+  /**
+   * The time at which this load balancer started waiting for its turn to claim a virtual IP that nobody
+   * holds.
+   */
   #waitsSinceMs: number
   /**
-   * The time at which this balancer lost the address. `isExplained` is true if the loss was planned, or
-   * has already been checked for a conflict.
+   * When this load balancer lost the virtual IP. `isExplained` is true if the loss was planned, or has
+   * already been checked for a conflict.
    */
   #loss: { readonly atMs: number; isExplained: boolean } | undefined
   #taking: Taking | undefined
@@ -177,13 +193,14 @@ export class Election {
   }
 
   /**
-   * True while a stopping balancer should still wait for its move. Until its time is up, it waits in
-   * two cases:
+   * Returns true while a stopping load balancer should keep waiting for the virtual IP to move away.
+   * Until its time limit expires, it waits in either of these cases:
    * - A move is in progress.
-   * - The balancer is active, and has a possible successor.
+   * - The load balancer is active and has a possible successor.
    */
   isMovingAway(nowMs: number): boolean {
-    // On a busy host, reports come late. So a balancer counts while the cluster says that it lives.
+    // Reports can arrive late on a busy host, so count a load balancer as a possible successor as long
+    // as the cluster considers it alive.
     const hasSuccessor = this.#last?.view.others.some(
       other => isCandidate({ ...other, isFresh: other.isPresent }) && other.health !== 'leaving',
     )
@@ -194,8 +211,9 @@ export class Election {
   }
 
   /**
-   * True while this balancer drains its connections after it has given up the address. False once no
-   * balancer has been active for `SUCCESSOR_REPORT_MS_MAX`, because then nobody forwards their packets.
+   * Returns true while this load balancer is draining its connections after giving up the virtual IP.
+   * Returns false once no load balancer has been active for `SUCCESSOR_REPORT_MS_MAX`, because the
+   * packets of those connections are then no longer forwarded.
    */
   isFinishing(nowMs: number): boolean {
     return this.memory.isDraining && this.active.vacantMs(nowMs) < SUCCESSOR_REPORT_MS_MAX
@@ -208,14 +226,14 @@ export class Election {
     const { view } = this.#last
     if (transfer === undefined)
       return targetOf(request, { ...view, former: this.#drainingFormer(view) })
-    // An open transfer cannot be turned to another balancer.
+    // A transfer that is in progress cannot be redirected to another load balancer.
     const { to } = transfer
     return (request.to ?? to) === to ? { to } : { code: 'move-running', ip, from: view.self.node, to }
   }
 
   /**
-   * Begins a move that an operator has requested. When the move succeeds or fails, `transfer` becomes
-   * undefined again.
+   * Begins a move that an operator requested. `transfer` becomes undefined again once the move succeeds
+   * or fails.
    */
   beginMove(request: MoveRequest, nowMs: number): MoveTarget | MoveRefusal {
     const target = this.checkMove(request)
@@ -281,7 +299,7 @@ export class Election {
     }
   }
 
-  /** Notices that keepalived has added or removed the address. */
+  /** Updates the role if keepalived has added or removed the virtual IP. */
   #followAddress(view: ElectionView, nowMs: number): void {
     const { memory } = this
     const isActive = memory.isVerified && view.hasAddress && view.vrrp !== undefined
@@ -321,12 +339,14 @@ export class Election {
         sinceMs: this.#activeSinceMs,
         transfer: this.transfer,
       }
-      // Any member can forge gossip. So such a claim is never the youngest, and can only show a conflict.
+      // Any member can forge gossip, so backdate the gossiped claims. They can then reveal a conflict,
+      // but never win as the newest claim.
       const gossiped = gossipClaims.map(claim => ({ ...own, ...claim, sinceMs: own.sinceMs - 1 }))
       return [...fresh, { ...own, node: self.node, heardAtMs: nowMs }, ...gossiped]
     }
     if (fresh.length > 0) return fresh
-    // A backup hears VRRP. So the last active balancer still works, even if its agent is gone.
+    // If keepalived is in the BACKUP state, it is receiving VRRP packets. The last active load balancer
+    // is then still working, even if its agent is gone.
     const isHeard = vrrp?.state === 'BACKUP'
     return others
       .filter(({ node, isPresent }) => node === this.active.last && (isPresent || isHeard))
@@ -338,7 +358,8 @@ export class Election {
     const former = others.find(({ node }) => node === active.former?.node)
     if (former?.role !== 'active' && former?.isDraining !== true) active.former = undefined
     if (self.health !== active.chosenAs) active.chosenAs = undefined
-    // VRRP would have ended a conflict, so its packets are lost. The agents do what VRRP would do.
+    // VRRP would normally resolve a conflict, so a lasting conflict means that VRRP packets are being
+    // lost. The agents then resolve it as VRRP would: the higher priority wins.
     const own = this.#last?.wanted.priority ?? ACTIVE
     const wins = ({ node, priority, isFresh }: Other) =>
       isFresh &&
@@ -367,14 +388,15 @@ export class Election {
   #followDrain(view: ElectionView, active: Other | undefined, nowMs: number): void {
     const isOver = nowMs - (this.#loss?.atMs ?? nowMs) >= DRAIN_MS_MAX
     const open = canDrain(view.self) && !isOver ? this.#countAfterLoss(view, DRAIN_MS_MIN) : 0
-    // When another balancer gets the forwarded packets, the connections here are broken.
+    // If the active load balancer forwards packets to a different host, the connections on this host
+    // are already broken.
     const getsPackets = (active?.forwardsTo ?? view.self.node) === view.self.node
     if (open !== undefined) this.memory.isDraining = open > 0 && getsPackets
   }
 
   /**
-   * Returns the number of open connections. Undefined unless they were counted at least `afterMs` after
-   * this balancer lost the address.
+   * Returns the number of open connections, or undefined if they weren't counted at least `afterMs`
+   * after this load balancer lost the virtual IP.
    */
   #countAfterLoss(view: ElectionView | undefined, afterMs: number): number | undefined {
     const fromMs = (this.#loss?.atMs ?? Infinity) + afterMs
@@ -382,8 +404,8 @@ export class Election {
   }
 
   /**
-   * Records a conflict if another balancer was already active before this balancer lost the address.
-   * After a freeze or a network partition, only a later report reveals this overlap.
+   * Records a conflict if another load balancer was already active before this one lost the virtual IP.
+   * After a freeze or a network partition, the overlap only becomes visible in a later report.
    */
   #lookForOverlap({ self }: ElectionView, other: Other | undefined, nowMs: number): void {
     const loss = this.#loss
@@ -395,15 +417,17 @@ export class Election {
   }
 
   /**
-   * Detects that VRRP packets do not arrive. Also ends the role `listening` in any of these cases:
-   * - This balancer hears the active balancer by VRRP.
-   * - The address is vacant.
-   * - This balancer may take the address in a planned move.
+   * Detects whether VRRP packets fail to arrive. Also leaves the role `listening` in any of these
+   * cases:
+   * - This load balancer receives VRRP packets from the active load balancer.
+   * - No load balancer holds the virtual IP.
+   * - This load balancer may take over the virtual IP in a planned move.
    */
   #listen(view: ElectionView, active: Other | undefined, nowMs: number): void {
     const { memory } = this
     const { self, others, vrrp } = view
-    // Without packets, keepalived would have become the master by now.
+    // After this much time, keepalived would have become the master if it were receiving no VRRP
+    // packets.
     const hasSettled = vrrp !== undefined && nowMs - vrrp.sinceMs >= 4 * view.failover.interval + 300
     const hearsActive = hasSettled && vrrp.state === 'BACKUP' && !vrrp.isArmed
     if (view.isStarting || !memory.isVerified) this.#waitsSinceMs = nowMs
@@ -418,8 +442,9 @@ export class Election {
   }
 
   /**
-   * True if this balancer may raise its priority to take the address in a transfer. It must have set up packet
-   * forwarding (step 2 at the top of this file), and must no longer wait for stick tables.
+   * Returns true if this load balancer may raise its priority to take over the virtual IP in a
+   * transfer. It must have set up packet forwarding (step 2 at the top of this file), and must not be
+   * waiting for stick tables.
    */
   #mayTake({ forwarding, learningFrom }: ElectionView): boolean {
     const taking = this.#taking
@@ -445,7 +470,8 @@ export class Election {
     const former = this.memory.active?.former
     const isRival = others.some(({ node, role }) => node === former?.node && role === 'active')
     if (former === undefined || !isRival) return ACTIVE
-    // A silent rival may have kept all visitors. It wins if it returns while this balancer may be the one that is cut off.
+    // The previously active load balancer may have kept all the traffic even though it seemed to be
+    // down. If it reappears while this load balancer could be the one that was cut off, let it win.
     const mayBeCutOff =
       failover.hook === null
         ? nowMs - this.#activeSinceMs < CUT_NOTICED_MS || self.livePools === 0
@@ -458,7 +484,8 @@ export class Election {
     const active = others.filter(({ isFresh, role }) => isFresh && role === 'active')
     const priorities = active.map(({ priority }) => priority)
     if (this.#mayTake(view)) return priorityAbove(Math.max(0, ...priorities))
-    // HAProxy can be back before the successor has raised its priority. This balancer would ignore its packets.
+    // Keep the priority low just after losing the virtual IP. HAProxy may recover before the successor
+    // has raised its priority, and this load balancer would then ignore the successor's VRRP packets.
     const lostMs = nowMs - (this.#loss?.atMs ?? -Infinity)
     if (lostMs < SUCCESSOR_PRIORITY_MS + 4 * failover.interval) return LISTENING + 1
     const position = others.filter(other => isCandidate(other) && bestFirst(other, self) < 0).length
@@ -476,9 +503,10 @@ export class Election {
   }
 
   /**
-   * Returns keepalived's unicast peers. In the role `listening`, the peers are the active balancer and
-   * its possible successors, so that a move does not look like silence. Other listening balancers are
-   * left out, because their packets would be mistaken for the active balancer's.
+   * Returns keepalived's unicast peers. In the role `listening`, the peers are the active load balancer
+   * and its possible successors, so that a move isn't mistaken for a failure. Other listening load
+   * balancers are omitted, because their packets would be mistaken for those of the active load
+   * balancer.
    */
   #peersOf({ others }: ElectionView): string[] {
     const isActive = ({ node }: Other) => this.active.names.includes(node)
@@ -493,15 +521,16 @@ export class Election {
     const reachable = others.filter(({ isPresent, source }) => isPresent && source !== undefined)
     if (!this.isActive) return reachable.find(({ node }) => node === this.#taking?.from)
     const former = this.memory.active?.former
-    // Packets for a dead balancer must get a reset. So after a failover, the former one must be known to live.
+    // After a failover, forward packets to the previously active load balancer only if it is known to
+    // be alive. If it is dead, its clients must get a reset instead.
     const isAliveFormer = ({ node, heardAtMs }: Other) =>
       node === former?.node && (former.isPlanned || heardAtMs > this.#activeSinceMs)
     return reachable.find(isAliveFormer) ?? reachable.find(({ isDraining }) => isDraining)
   }
 
   /**
-   * Returns the former active balancer, while this balancer forwards packets to it. A move to a third
-   * balancer would break its connections.
+   * Returns the name of the previously active load balancer, as long as this load balancer is
+   * forwarding packets to it. A move to a third load balancer would break the forwarded connections.
    */
   #drainingFormer(view: ElectionView): string | undefined {
     const node = this.#forwardTargetOf(view)?.node
@@ -511,20 +540,23 @@ export class Election {
 }
 
 /**
- * True if Muster may assume that no foreign machine uses the address. One of these facts is enough:
- * - Another balancer is active for the address.
- * - Nobody answers the ARP probe.
+ * Returns true if Muster may assume that no machine outside the cluster uses the virtual IP. Either of
+ * these is enough:
+ * - Another load balancer is active for the virtual IP.
+ * - Nothing responded to the ARP probe.
  */
 function isOurs({ hasAddress, others, isUnanswered, isStarting }: ElectionView): boolean {
   if (hasAddress) return false
   const isActiveElsewhere = others.some(({ isFresh, role }) => isFresh && role === 'active')
-  // An early probe would be outdated by the time that this balancer may take the address.
+  // Ignore probes during startup, because their result would be outdated by the time this load balancer
+  // may take over the virtual IP.
   return isActiveElsewhere || (isUnanswered && !isStarting)
 }
 
 /**
- * True if this balancer reaches no server and no other balancer. Visitors may reach one that can serve, so
- * this one must not call them away. It keeps the address, because it may also be the last one.
+ * Returns true if this load balancer can reach neither a server nor another load balancer. It must then
+ * stop announcing the virtual IP, because clients may still reach a load balancer that works. It keeps
+ * the virtual IP, though, because it may be the only load balancer left.
  */
 function isCutOff({ self, others, isStarting }: ElectionView): boolean {
   const areAllSilent = others.length > 0 && !others.some(({ isFresh }) => isFresh)
@@ -532,8 +564,9 @@ function isCutOff({ self, others, isStarting }: ElectionView): boolean {
 }
 
 /**
- * True if a balancer can drain its connections after a move. The balancer needs the address on `lo`,
- * because otherwise the move ends the connections. It also needs the program `ss` to count them.
+ * Returns true if a load balancer can drain its connections after a move. It needs the virtual IP on
+ * `lo`, because the move would otherwise break the connections, and it needs `ss` to count the
+ * connections.
  */
 function canDrain({ obstacle }: Standing): boolean {
   return obstacle !== 'arp-settings' && obstacle !== 'no-ss'

@@ -1,22 +1,22 @@
-/** Generates keepalived's configuration and the commands for nft. Pure. */
+/** Generates keepalived's configuration and the `nft` commands for packet forwarding. Does no I/O. */
 import { type ProcessIdentity } from '../../base/tools/index.ts'
 import { isIpv6, type VipPlace } from './place.ts'
 import { FAULT } from './priority.ts'
 
 /**
- * The highest TTL of a forwarded packet. It is low, so that a stray packet bounces between two balancers
- * only a few times.
+ * The maximum TTL of a forwarded packet. It is low so that a stray packet bounces between two load
+ * balancers only a few times.
  */
 const FORWARDED_TTL = 4
 
-/** The settings of keepalived's `vrrp_instance` for one shared address. */
+/** The settings of keepalived's `vrrp_instance` for one virtual IP. */
 export interface VrrpInstance extends VipPlace {
   readonly ip: string
   readonly routerId: number
   readonly peers: readonly string[]
-  /** If this is false, the instance takes part in VRRP, but never adds the address. */
+  /** If false, the instance takes part in VRRP, but never assigns the virtual IP to the interface. */
   readonly isArmed: boolean
-  /** If this is false, a master answers ARP requests, but does not repeat its gratuitous ARP. */
+  /** If false, the master still responds to ARP requests, but doesn't send periodic gratuitous ARP. */
   readonly isAnnounced: boolean
 }
 
@@ -25,7 +25,7 @@ export interface KeepalivedSettings {
   readonly user: string
   readonly intervalMs: number
   /**
-   * A command that fails while HAProxy does not run. Without this command, only the agent notices that
+   * A command that fails while HAProxy isn't running. If it is undefined, only the agent notices that
    * HAProxy is down.
    */
   readonly haproxyCheck: string | undefined
@@ -33,8 +33,8 @@ export interface KeepalivedSettings {
 }
 
 /**
- * Returns the name that an address's VRRP instance, priority file and nft table all share, such as
- * `muster_10_0_0_50`.
+ * Returns the name that is used for a virtual IP's VRRP instance, priority file and nftables table,
+ * such as `muster_10_0_0_50`.
  */
 export function nameOf(ip: string): string {
   return `muster_${ip.replaceAll(/[.:]/g, '_')}`
@@ -49,16 +49,18 @@ export function priorityText(priority: number): string {
 }
 
 /**
- * Returns keepalived's configuration. The reasons for its settings:
- * - `script_user` comes first. Otherwise keepalived 2.2.7 drops the FIFO and the script at a reload.
- * - `router_id` is set, although VRRP does not use it. Otherwise keepalived looks up the host's name,
- *   and waits if the name server is silent.
- * - The check script notices a dead HAProxy while no agent runs. It fails twice in a row only if nobody
- *   restarts HAProxy.
- * - Real-time scheduling is off. At a reload, keepalived 2.2.7 lowers its real-time limit, and cannot
- *   raise it again without CAP_SYS_RESOURCE. The kernel then kills keepalived.
- * - `vrrp_lower_prio_no_advert` is on. Otherwise each refused packet delays the master's next
- *   advertisement. So a new balancer would silence the master until it is one of the master's peers.
+ * Returns the contents of `keepalived.conf`. The settings were chosen for these reasons:
+ * - `script_user` comes first, because keepalived 2.2.7 otherwise drops the FIFO and the script on
+ *   reload.
+ * - `router_id` is set although VRRP doesn't use it. Otherwise keepalived looks up the hostname, and
+ *   hangs if the DNS server doesn't respond.
+ * - The check script detects a dead HAProxy while no agent is running. It only fails twice in a row if
+ *   nothing restarts HAProxy.
+ * - Real-time scheduling is off. On reload, keepalived 2.2.7 lowers its real-time limit and cannot
+ *   raise it again without CAP_SYS_RESOURCE, so the kernel kills it.
+ * - `vrrp_lower_prio_no_advert` is on, because each rejected packet would otherwise delay the master's
+ *   next advertisement. A new load balancer would then silence the master until it was added to the
+ *   master's peers.
  */
 export function keepalivedText(settings: KeepalivedSettings): string {
   return `# Written by Muster from balancer.address. Changes made here are lost.
@@ -77,8 +79,9 @@ ${scriptText(settings)}${settings.instances.map(instance => instanceText(instanc
 }
 
 /**
- * Returns a script that fails once a process has ended. HAProxy's sockets are no such sign: they are closed
- * during a reload, and any user can put a socket with the same name into `/proc/net/unix`.
+ * Returns a shell script that fails once the given process has exited. The script checks the process
+ * rather than HAProxy's sockets, because those are closed during a reload, and because any user can
+ * make a socket with the same name appear in `/proc/net/unix`.
  */
 export function checkText({ pid, startTime }: ProcessIdentity): string {
   return `read -r stat </proc/${pid}/stat && set -f -- \${stat##*) } && [ "$1" != Z ] && [ "\${20}" = ${startTime} ]\n`
@@ -98,12 +101,12 @@ vrrp_script haproxy {
 }
 
 /**
- * Returns the `vrrp_instance` block for one address.
- * - VRRP packets must name the same address on all balancers. Muster uses a placeholder on `lo` for
- *   this, so that an instance can listen without holding the real address.
- * - Without a peer, keepalived would use multicast. So a single balancer has the shared address as its
- *   peer, and sends to itself.
- * - `unicast_ttl` is set, because otherwise IPv6 packets have a hop limit of only 64.
+ * Returns the `vrrp_instance` block for one virtual IP.
+ * - The VRRP packets of all load balancers must carry the same address. Muster uses a placeholder
+ *   address on `lo` for this, so that an instance can listen without holding the real virtual IP.
+ * - keepalived uses multicast if it has no peers. To prevent that, a single load balancer uses the
+ *   virtual IP as its peer, and so sends to itself.
+ * - `unicast_ttl` is set because IPv6 packets would otherwise have a hop limit of only 64.
  * - `garp_master_refresh` repairs ARP caches that point to a frozen or former master.
  */
 function instanceText(
@@ -112,7 +115,8 @@ function instanceText(
 ): string {
   const { ip, routerId, peers } = instance
   const name = nameOf(ip)
-  // A VRRP packet that has passed a router is forged (RFC 5798, 5.1.1.3).
+  // Require a TTL of 255, because a VRRP packet that has passed through a router must be forged (RFC
+  // 5798, 5.1.1.3).
   const limit = ' min_ttl 255'
   const placeholder = isIpv6(ip) ? `fe80::112:${routerId}` : `127.112.0.${routerId}`
   const address = `
@@ -151,31 +155,38 @@ vrrp_instance ${name} {
 `
 }
 
+/** Returns the CIDR notation for a single IP address: `ip/32`, or `ip/128` for IPv6. */
 export function hostPrefixOf(ip: string): string {
   return `${ip}/${isIpv6(ip) ? 128 : 32}`
 }
 
-/** Returns the family and the name of an address's nft table, such as `ip muster_10_0_0_50`. */
+/** Returns the family and name of a virtual IP's nftables table, such as `ip muster_10_0_0_50`. */
 export function tableOf(ip: string): string {
   return `${isIpv6(ip) ? 'ip6' : 'ip'} ${nameOf(ip)}`
 }
 
-/** Returns nft's commands that delete an address's table, if there is one. */
+/**
+ * Returns the `nft` commands that delete a virtual IP's forwarding table. They also succeed if the
+ * table doesn't exist.
+ */
 export function noTableText(ip: string): string {
   return `add table ${tableOf(ip)}\ndelete table ${tableOf(ip)}\n`
 }
 
 /**
- * Returns nft's commands that forward packets of unknown connections to the former active balancer. That
- * balancer answers the client directly. GitHub's load balancer GLB calls this a "second chance".
- * - A connection is unknown if this host has no socket for it, or only the listening socket. `socket
- *   transparent` finds half-open connections.
- * - A connection with a SYN cookie, or with NAT, has no socket either. So the set `opened` remembers the
- *   connections that began here.
- * - `dup` and `drop` forward a packet without routing, so the host need not be a router.
- * - While an address moves back, two balancers forward packets to each other. The table checks the TTL
- *   to end such a loop, because `dup` only lowers the TTL.
- * - Both balancers receive the ICMP error "packet too big", because either may have sent that packet.
+ * Returns the `nft` commands that forward the packets of unknown connections to the previously active
+ * load balancer, which then responds to the client directly. GitHub's load balancer GLB calls this a
+ * "second chance".
+ * - A connection is unknown if this host has no socket for it, or only the listening socket.
+ *   `socket transparent` finds half-open connections.
+ * - A connection that uses a SYN cookie or NAT has no socket either, so the set `opened` records the
+ *   connections that began on this host.
+ * - `dup` followed by `drop` forwards a packet without routing it, so the host doesn't have to be a
+ *   router.
+ * - While a virtual IP moves back, the two load balancers forward packets to each other. The table
+ *   checks the TTL to break such a loop, because `dup` only decrements the TTL.
+ * - Both load balancers receive the ICMP error "packet too big", because either of them may have sent
+ *   the oversized packet.
  */
 export function tableText(ip: string, via: VipPlace): string {
   const [family, type, ttl, tooLarge] = isIpv6(ip)

@@ -1,14 +1,15 @@
-/** Turns the facts about this balancer into its health. Pure. */
+/** Derives this load balancer's health from the observed facts. Does no I/O. */
 
 /**
- * The health of a balancer, the best first. Any balancer can be active, unless it is `down`.
+ * The health states of a load balancer, from best to worst. A load balancer can be active in any state
+ * except `down`.
  * - `alone`: it sees no other member of the cluster.
- * - `some-pools-empty`, `all-pools-empty`: another balancer has live servers in more pools.
- * - `unresponsive`: HAProxy runs, but does not answer its agent.
- * - `unreachable`: the other balancers find its public port closed.
- * - `drained`: an operator has drained the balancer.
- * - `leaving`: an operator is stopping the balancer.
- * - `down`: HAProxy does not run.
+ * - `some-pools-empty`, `all-pools-empty`: another load balancer has live servers in more pools.
+ * - `unresponsive`: HAProxy is running, but doesn't respond to its agent.
+ * - `unreachable`: the other load balancers find its public port closed.
+ * - `drained`: an operator drained the load balancer.
+ * - `leaving`: an operator is stopping the load balancer.
+ * - `down`: HAProxy isn't running.
  */
 export const HEALTH = [
   'ready',
@@ -34,28 +35,32 @@ export interface HealthFacts {
    */
   readonly isAlone: boolean
   readonly isUnreachable?: boolean
-  /** True if a move of the address would break the open connections. */
+  /** True if moving the virtual IP would break open connections. */
   readonly doesMoveBreak?: boolean
 }
 
 export interface MeasuredHealth {
   readonly health: Health
-  /** The number of pools that this balancer can serve. */
+  /** The number of pools that this load balancer can serve. */
   readonly livePools: number
-  /** False if HAProxy does not answer, or lacks servers that another balancer has. A drain does not change it. */
+  /**
+   * False if HAProxy is down, unresponsive or unreachable, or if another load balancer has live servers
+   * in more pools. Draining doesn't affect this value.
+   */
   readonly canServe: boolean
 }
 
 /**
- * The time for which a fault must last before the health gets worse. Balancers notice a dead server at
- * slightly different times.
+ * How long a fault must last before the health is downgraded. The delay is needed because load
+ * balancers notice a dead server at slightly different times.
  */
 const HOLD_DOWN_MS = 1_000
 /**
- * Replaces `HOLD_DOWN_MS` for empty pools.
- * - `usual`: one flapping server must not move the address that all pools use.
- * - `lagging`: this balancer has lost no pool, but another one has gained one, and a move would break connections.
- *   A busy balancer has needed 13 s longer to take a host back. Lost gossip comes with the next push/pull, each 30 s.
+ * The delays that are used instead of `HOLD_DOWN_MS` when pools are empty.
+ * - `usual` keeps a single flapping server from moving the virtual IP that all pools share.
+ * - `lagging` applies if this load balancer hasn't lost a pool, but another one has gained one, and a
+ *   move would break connections. A busy load balancer has been seen to take 13 s longer to put a host
+ *   back into rotation, and lost gossip only arrives with the next push/pull, which happens every 30 s.
  */
 const POOLS_HOLD_DOWN_MS: Partial<Record<Health, { usual: number; lagging: number }>> = {
   'some-pools-empty': { usual: 10_000, lagging: 30_000 },
@@ -67,19 +72,28 @@ export function compareHealth(a: Health, b: Health): number {
   return HEALTH.indexOf(a) - HEALTH.indexOf(b)
 }
 
-/** Measures the health with hysteresis, so that one fault causes one move. */
+/**
+ * Measures a load balancer's health with hysteresis, so that a single fault moves the virtual IP only
+ * once.
+ */
 export class HealthMeter {
   /**
-   * The delayed health: it gets worse only when a fault has lasted for `HOLD_DOWN_MS`. Drains, stops and
-   * a dead HAProxy are not stored here, because they take effect at once.
+   * The debounced health, which is only downgraded once a fault has lasted for `HOLD_DOWN_MS`. Drains,
+   * stops and a dead HAProxy are not stored here, because they take effect immediately.
    */
   #condition: Health | undefined
-  /** Maps each health to the time since which the facts have been at least that bad. */
+  /** For each health state, the time since which the observed health has been that bad or worse. */
   readonly #sinceMs = new Map<Health, number>()
-  /** The number of live pools at the last time when no other balancer had more. */
+  /**
+   * The number of live pools that this load balancer had when it was last level with, or ahead of, all
+   * other load balancers.
+   */
   #livePoolsBefore = 0
 
-  /** @param livePoolsElsewhere the highest `livePools` that any other balancer reports */
+  /**
+   * Returns the current health, delaying any downgrade until the fault has lasted long enough.
+   * @param livePoolsElsewhere the highest `livePools` that any other load balancer reports
+   */
   measure(
     facts: HealthFacts,
     isLeaving: boolean,

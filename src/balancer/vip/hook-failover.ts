@@ -1,8 +1,10 @@
 /**
- * The rules for one address that `failover.hook` moves (docs/decisions/0075). The agent and the simulator run them.
+ * The failover rules for one address that `failover.hook` moves (docs/decisions/0075). Both the agent
+ * and the simulator run this code.
  *
- * A cut path looks like a dead host, so in a split both sides can be active. Each takes only what it can serve, and
- * only once. The side that can serve more repeats its calls, and so has the last word.
+ * A network partition looks like a dead host, so both sides of a partition can be active at once. Each
+ * side calls the hook once, and only for the domains that it can serve. The side that can serve more
+ * domains keeps repeating its calls, so its calls win in the end.
  */
 import type { Election } from './election.ts'
 import { FailoverHook, type HookDeps, type HookInput } from './hook.ts'
@@ -17,14 +19,17 @@ import type { AddressFacts, WantedVip } from './view.ts'
 export interface HookFailoverDeps extends Omit<HookDeps, 'onEnd'> {
   readonly node: { readonly name: string }
   readonly balancer: Pick<LocalBalancer, 'others' | 'isStarting' | 'isUnreachable'>
-  /** Asks for another pass. */
+  /** Requests another pass of the control loop. */
   readonly wake: () => void
   readonly onArrival: (arrival: Arrival) => void
 }
 
-/** The time that a provider gets to spread a change after the hook has ended. */
+/** The time allowed for a hosting or DNS provider to propagate a change after the hook has exited. */
 export const SPREAD_MS = 10_000
-/** A silent balancer that has answered at its public address counts as dead after this time without a response. */
+/**
+ * A load balancer that sends no reports, but was still responding at its public address, is considered
+ * dead once it has stopped responding there for this long.
+ */
 const DEAD_AFTER_MS = 3_000
 
 export class HookFailover {
@@ -34,17 +39,26 @@ export class HookFailover {
   readonly #vrrp: ReportedVrrp
   #wanted: WantedVip | undefined
   #split: Split | undefined
-  /** The address, and with DNS all names. */
+  /**
+   * Everything that the hook can direct to this load balancer: the address, plus all domains if
+   * failover uses DNS.
+   */
   #all: readonly string[] = []
-  /** The part of `#all` that may lead to another balancer. */
+  /** The entries of `#all` that may currently point to another load balancer. */
   #away: {
     readonly names: readonly string[]
     readonly from?: string | undefined
     readonly cause?: MoveCause
   } = { names: [] }
-  /** The names that stay with a balancer that may be dead. */
+  /**
+   * The domains or address that this load balancer doesn't take over, although they point to a load
+   * balancer that may be dead.
+   */
   #withheld: readonly string[] = []
-  /** The operator's word for this split. */
+  /**
+   * Set if an operator moved the address to this load balancer. It is cleared when the network
+   * partition changes, or when another load balancer reports that it is active.
+   */
   #chosen: { readonly isForced: boolean } | undefined
   #answeredAtMs: number | undefined
   #hasLastWord = false
@@ -56,7 +70,10 @@ export class HookFailover {
     this.hook = new FailoverHook({ ...deps, onEnd: names => this.#afterCall(names) })
   }
 
-  /** @param ttlMs the time for which visitors keep a record of DNS */
+  /**
+   * Returns the current state of the address, as input for the election.
+   * @param ttlMs how long clients cache a DNS record
+   */
   observe(source: string | undefined, ttlMs: number, nowMs: number): AddressFacts {
     const { forwardTo } = this.#wanted ?? {}
     const { ip } = this.#election
@@ -72,8 +89,9 @@ export class HookFailover {
       hasAddress: this.#vrrp.hasAddress,
       source,
       hasSource: true,
-      isUnanswered: true, // a provider's network does not answer ARP truly
-      // With DNS, old connections need no help. A provider would drop forwarded packets.
+      isUnanswered: true, // ARP responses on a provider's network aren't reliable
+      // With DNS, existing connections survive without forwarding. With a floating IP, the provider
+      // would drop forwarded packets.
       forwarding: forwardTo && { to: forwardTo.node, works: isDns },
       counted: haveVisitorsMoved ? { open: 0, atMs: nowMs } : undefined,
       oldestSinceMs: undefined,
@@ -83,7 +101,10 @@ export class HookFailover {
     }
   }
 
-  /** Carries out the election's decision. @param input undefined if the hook must not run */
+  /**
+   * Applies the election's decision, and calls the hook if a call is due.
+   * @param input undefined if the hook must not run
+   */
   apply(
     wanted: WantedVip,
     split: Split | undefined,
@@ -118,13 +139,20 @@ export class HookFailover {
     })
   }
 
-  /** Returns the names that `take` would leave where they are. Undefined if it would take nothing. */
+  /**
+   * Returns the domains that `take` would not move to this load balancer. Returns undefined if `take`
+   * would move nothing at all.
+   */
   leftBy(isForced: boolean): string[] | undefined {
     const claimed = this.#servable(isForced)
     return claimed?.length ? this.#all.filter(name => !claimed.includes(name)) : undefined
   }
 
-  /** Runs the hook now, also if this balancer should have the visitors already. @param isForced also takes what it cannot serve */
+  /**
+   * Makes the hook run now to direct the traffic to this load balancer, even if the traffic should
+   * already be arriving here.
+   * @param isForced if true, also takes over the domains that this load balancer cannot serve
+   */
   take(isForced: boolean): void {
     this.#chosen = { isForced }
     this.#away = { names: this.#all, cause: 'operator' }
@@ -166,7 +194,7 @@ export class HookFailover {
     const wasRouted = (this.hook.routedSinceMs ?? Infinity) < (this.#answeredAtMs ?? 0)
     this.#answeredAtMs = undefined
     if (!wasRouted) return
-    // The other side may have taken the visitors before it died.
+    // The other load balancer may have taken over the traffic before it died, so call the hook again.
     this.hook.forgetCalls()
     if (found.lacking.length > 0)
       this.#away = { names: this.#all, from: split?.silent[0], cause: 'failover' }
@@ -183,14 +211,21 @@ export class HookFailover {
     if (!isActive || (!this.#isSplit && rival === undefined)) this.#hasLastWord = false
   }
 
-  /** Returns the balancer that had the visitors when it fell silent. */
+  /**
+   * Returns the previously active load balancer if it stopped sending reports while it was still
+   * active.
+   */
   #silentFormer(others: readonly Other[]): Other | undefined {
     const { memory, active } = this.#election
     const name = memory.active === undefined ? active.last : memory.active.former?.node
     return others.find(({ node, isFresh, role }) => node === name && !isFresh && role === 'active')
   }
 
-  /** Only its agent or the tunnel may be down. Then it keeps the visitors, unless they gain by a move. */
+  /**
+   * Returns true if the traffic should stay with a load balancer that stopped sending reports but whose
+   * HAProxy still responds. Only its agent or the tunnel may be down, so it keeps the traffic unless
+   * clients would benefit from a move.
+   */
   #mustLeaveTo(former: Other | undefined): boolean {
     const found = this.#split?.found
     if (former === undefined || !found?.answering.includes(former.node)) return false
@@ -198,7 +233,10 @@ export class HookFailover {
     return this.#election.ip === DNS ? found.exclusive.length === 0 : found.lead <= 0
   }
 
-  /** Returns the part of `#all` that this balancer may take. Undefined while it does not know. */
+  /**
+   * Returns the entries of `#all` that this load balancer may take over. Returns undefined while the
+   * probes that determine this are still running.
+   */
   #servable(isForced = false): readonly string[] | undefined {
     const { ip } = this.#election
     if (isForced || this.#split === undefined || (ip !== DNS && !this.#isSplit)) return this.#all
@@ -208,7 +246,10 @@ export class HookFailover {
     return this.#all.filter(name => name === ip || served.includes(name))
   }
 
-  /** Only one side repeats, also with DNS, because a hook may move all names at once. */
+  /**
+   * Returns the entries for which this side of a network partition keeps repeating its hook call. Only
+   * one side repeats its calls, even with DNS, because a hook may move all domains at once.
+   */
   #repeatedIn({ lead, hasMajority, exclusive }: Found): readonly string[] {
     if (hasMajority && lead >= 0) return this.#all
     return lead > 0 ? [this.#election.ip, ...exclusive] : []

@@ -10,7 +10,10 @@ const ACTIVE = { isActive: true, isSplit: false, claimed: ['DNS'], repeated: ['D
 const SPLIT = { ...ACTIVE, isSplit: true, repeated: [] }
 const BACKUP = { ...ACTIVE, isActive: false }
 
-/** The hook of lb-1. It notes its action, fails while the file `offline` exists, and waits while `slow` does. */
+/**
+ * Starts a failover hook for lb-1. The hook's command writes its action to a file, fails while the file
+ * `offline` exists, and blocks while the file `slow` exists.
+ */
 function startHook(domains = ['shop.example.org']) {
   const folder = mkdtempSync(join(tmpdir(), 'muster-hook-'))
   const command = `cd ${folder}; while [ -e slow ]; do sleep 0.02; done; echo $MUSTER_ACTION >last; [ ! -e offline ]`
@@ -26,7 +29,10 @@ function startHook(domains = ['shop.example.org']) {
     follow: (role: HookRole) => hook.follow(input, role),
     set: (file: string, isThere: boolean) =>
       isThere ? writeFileSync(join(folder, file), '') : rmSync(join(folder, file)),
-    /** Lets time pass until the next call begins. @returns the seconds until then, and its action */
+    /**
+     * Advances the clock until the next hook call begins, and waits for that call to finish.
+     * @returns the elapsed seconds and the call's action, such as `10 activate`
+     */
     next: async (role: HookRole): Promise<string> => {
       ended = deferred()
       let seconds = 0

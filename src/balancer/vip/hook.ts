@@ -1,37 +1,54 @@
-/** Runs the command `failover.hook`, which sends the visitors to this balancer. */
+/** Runs the `failover.hook` command, which directs client traffic to this load balancer. */
 import { backoffMs, type Clock, type Log, runHook } from '../../base/tools/index.ts'
 import { DNS } from './schema.ts'
 import { REJOIN_MS } from './split.ts'
 
 /**
- * - `activate`: send the visitors to this balancer.
- * - `deactivate`: this balancer is not active. Only a router needs to know that.
- * - `check`: change nothing, and fail if `activate` would.
+ * The action that the hook is asked to perform.
+ * - `activate`: direct the traffic to this load balancer.
+ * - `deactivate`: this load balancer is not active. Only a hook that controls a router needs to act on
+ *   this.
+ * - `check`: change nothing, but fail if `activate` would fail.
  */
 export type HookAction = 'activate' | 'deactivate' | 'check'
 
-/** The command, and all that it is told. */
+/** The hook's command, and the values that are passed to it as environment variables. */
 export interface HookInput {
   readonly command: string
   /** The setting `failover.env`. */
   readonly env: Readonly<Record<string, string>>
-  /** A shared address, or `DNS`. */
+  /** A virtual IP, or the constant `DNS` if failover uses DNS. */
   readonly ip: string
   readonly node: string
   readonly publicIps: readonly string[]
   readonly domains: readonly string[]
 }
 
-/** This balancer's place in the election. Its lists have the address, and with DNS also names. */
+/**
+ * This load balancer's role in the election, as far as it affects the hook. The lists contain the
+ * address, plus the domains if failover uses DNS.
+ */
 export interface HookRole {
   readonly isActive: boolean
-  /** True while a balancer is silent. It may be active behind a cut. */
+  /**
+   * True while another load balancer sends no reports. That load balancer may be active on the other
+   * side of a network partition.
+   */
   readonly isSplit: boolean
-  /** The names that should lead here. Each gets one call. Undefined while this balancer does not know them. */
+  /**
+   * The addresses and domains that should point to this load balancer. The hook is called once for
+   * each. Undefined while they haven't been determined yet.
+   */
   readonly claimed: readonly string[] | undefined
-  /** The names that get a call again and again, if they are claimed. */
+  /**
+   * The addresses and domains for which the hook is called repeatedly, provided that they are also in
+   * `claimed`.
+   */
   readonly repeated: readonly string[]
-  /** The start of the last probes, if no silent balancer has answered them. */
+  /**
+   * The time at which the last round of probes started. Only set if none of the silent load balancers
+   * responded to those probes.
+   */
   readonly unansweredAtMs?: number | undefined
 }
 
@@ -39,41 +56,60 @@ export interface HookDeps {
   readonly clock: Clock
   readonly log: Log
   readonly call: typeof callHook
-  /** Runs after each call, with the names that it has sent to this balancer. */
+  /**
+   * Called after each run of the hook, with the addresses and domains that the run directed to this
+   * load balancer.
+   */
   readonly onEnd: (routed: readonly string[]) => void
 }
 
-/** The calls for one command and one role. */
+/** The progress of the hook calls for one input and one role (active or standby). */
 interface Task {
   readonly key: string
   readonly input: HookInput
   readonly isActive: boolean
-  /** The names that the provider has confirmed. For a backup, it has the address after `deactivate`. */
+  /**
+   * The addresses and domains for which the hook has succeeded. On a standby, the list contains the
+   * address once `deactivate` has succeeded.
+   */
   done: readonly string[]
   dueMs: number
   failures: number
-  /** The action of the last call, if it has failed. */
+  /** The action of the last call, if that call failed. */
   failed?: HookAction | undefined
-  /** The time at which a check has worked again. */
+  /** The time at which a `check` call succeeded after the previous one had failed. */
   onlineAtMs?: number
 }
 
-/** Visitors may wait for the active balancer's next try. */
+/**
+ * The delays before a failed hook call is retried. The active load balancer retries sooner, because
+ * clients may be waiting for its call to succeed.
+ */
 const RETRY_MS = { min: 1_000, activeMax: 5_000, backupMax: 30_000 }
-/** The other side of a split has made its one call after about this time. */
+/** Roughly how long the other side of a network partition needs to make its single hook call. */
 const TAKEOVER_MS = 4_000
-/** The active balancer repeats its call, because a late call of another one may have undone it (keepalived#100). */
+/**
+ * How often the active load balancer repeats its hook call. It repeats the call because a late call
+ * from another load balancer may have undone its effect (keepalived#100).
+ */
 const REPEAT_MS = 10_000
 /**
- * In DNS, each name may cost some requests. So with many names, a call may take longer, and is repeated less
- * often. Cloudflare allows four requests a second.
+ * The extra time that a DNS hook gets per domain. Each domain may need several API requests, and
+ * Cloudflare allows only four requests per second. With many domains, a call therefore has a longer
+ * timeout and is repeated less often.
  */
 const PER_NAME_MS = 1_000
 const TIMEOUT_MS = 60_000
-/** A backup checks the hook after each change, and then this often, so that an expired token is found before it is needed. */
+/**
+ * How often a standby runs the hook's `check` action, in addition to running it after each change. The
+ * check finds an expired token before the token is needed.
+ */
 const BACKUP_CHECK_MS = 3_600_000
 
-/** Runs the hook once. Never rejects. @returns the problem, if it has failed */
+/**
+ * Runs the hook once. Never rejects.
+ * @returns a description of the failure, or undefined if the hook succeeded
+ */
 export function callHook(
   action: HookAction,
   input: HookInput,
@@ -94,17 +130,29 @@ export function callHook(
   return runHook({ command, env, secrets, signal, timeoutMs: TIMEOUT_MS + namesMsOf(input) }, clock)
 }
 
-/** Calls the hook for one address, one call at a time. With nothing to say, it checks the hook. */
+/**
+ * Calls the hook for one address, one call at a time. When there is nothing to activate or deactivate,
+ * it runs the hook's `check` action instead.
+ */
 export class FailoverHook {
-  /** The time of the last call that has taken the visitors, and was no repeat. Undefined on a backup. */
+  /**
+   * The time of the last call that directed the traffic to this load balancer, not counting repeated
+   * calls. Undefined on a standby.
+   */
   routedSinceMs: number | undefined
-  /** The way in which the last call has failed, with the last line of its output. */
+  /** Describes how the last call failed, including the last line of the hook's output. */
   problem: string | undefined
-  /** The number of calls with `activate` that have ended by themselves. */
+  /**
+   * The number of `activate` calls that ran to completion, whether they succeeded or failed. Calls that
+   * were killed don't count.
+   */
   activations = 0
   readonly #deps: HookDeps
   #task: Task | undefined
-  /** True if the last check as a backup has failed. Then a check cannot tell whether this host is offline. */
+  /**
+   * True if the last `check` call that this host made as a standby failed. In that case, a failing
+   * check doesn't show that this host is offline.
+   */
   #isCheckBroken = false
   #wasSplit = false
   #call:
@@ -120,7 +168,10 @@ export class FailoverHook {
     this.#deps = deps
   }
 
-  /** Starts a call if one is due. Call it in each pass. @returns true if it has started one */
+  /**
+   * Starts a hook call if one is due. Call this method in every pass.
+   * @returns true if a call was started
+   */
   follow(input: HookInput, role: HookRole): boolean {
     const task = this.#taskFor(input, role.isActive)
     const nowMs = this.#deps.clock.nowMs()
@@ -133,19 +184,28 @@ export class FailoverHook {
     return true
   }
 
-  /** Makes each name get its call again, because another balancer may have taken it. */
+  /**
+   * Forgets which calls succeeded, so that the hook is called again for every address and domain. This
+   * is needed when another load balancer may have taken them over.
+   */
   forgetCalls(): void {
     if (this.#task?.isActive) this.#task.done = []
   }
 
-  /** Also ends the call that runs, and the pause after a failure. */
+  /**
+   * Makes the active load balancer start its hook calls from scratch. This kills a running call, and
+   * cancels the retry delay after a failure.
+   */
   restart(): void {
     if (!this.#task?.isActive) return
     this.#task = undefined
     this.#call?.kill()
   }
 
-  /** Tells the hook that this balancer is no longer active, unless it knows that. Tries it once. */
+  /**
+   * Calls the hook with `deactivate`, unless that call has already succeeded. A failed call is not
+   * retried.
+   */
   async release(): Promise<void> {
     if (this.#task === undefined) return
     const task = this.#taskFor(this.#task.input, false)
@@ -154,7 +214,7 @@ export class FailoverHook {
     if (task.done.length === 0) await this.#start('deactivate', task, task.input, [task.input.ip])
   }
 
-  /** Kills the call that runs. The next agent calls the hook again. */
+  /** Kills the running call, if there is one. The next agent calls the hook again. */
   async stop(): Promise<void> {
     this.#task = undefined
     this.#call?.kill()
@@ -173,7 +233,8 @@ export class FailoverHook {
     const awaitsOthers = isSplit && nowMs - onlineAtMs < REJOIN_MS && unansweredAtMs < onlineAtMs
     if (awaitsOthers || (task.dueMs > nowMs && !isNews)) return false
     const names = claimed.filter(name => !task.done.includes(name) || repeated.includes(name))
-    // After a failure in a split, this host may be the one that is offline. A check shows when it is back.
+    // If a call fails during a network partition, this host may be the one that is offline. Run `check`
+    // until it succeeds, which shows that the host is back online.
     const mayBeOffline = isSplit && task.failed !== undefined && !this.#isCheckBroken
     const domains = input.domains.filter(name => input.ip !== DNS || names.includes(name))
     if (names.length === 0 || mayBeOffline) void this.#start('check', task, input, [])
@@ -182,12 +243,14 @@ export class FailoverHook {
   }
 
   #taskFor(input: HookInput, isActive: boolean): Task {
-    // A new name must not make the active balancer call for the others again.
+    // On the active load balancer, leave the domains out of the key, so that adding a domain doesn't
+    // repeat the calls for the existing ones.
     const key = JSON.stringify(isActive ? { ...input, domains: undefined } : input)
     const before = this.#task
     if (before?.key === key) return Object.assign(before, { input })
     if (!isActive) this.routedSinceMs = undefined
-    // A call that says the opposite is harmful now, and would hold up the right one.
+    // If the role changed, kill the running call, because it requests the opposite action and would
+    // delay the correct call.
     if (before?.isActive !== isActive) this.#call?.kill()
     this.#task = { key, input, isActive, done: [], dueMs: 0, failures: 0 }
     return this.#task
@@ -220,7 +283,8 @@ export class FailoverHook {
     if (added.length > 0) log.info({ ip: input.ip, action }, 'failover.hook succeeded')
     const pauseMs = isCheck && !isActive ? BACKUP_CHECK_MS : Math.max(REPEAT_MS, namesMsOf(input))
     Object.assign(task, { done: [...task.done, ...added], failed: undefined, dueMs: nowMs + pauseMs })
-    if (isCheck && isActive && failed !== undefined) return // `activate` may still fail
+    // Keep the problem, because `activate` may still fail.
+    if (isCheck && isActive && failed !== undefined) return
     task.failures = 0
     this.problem = undefined
   }
@@ -229,7 +293,8 @@ export class FailoverHook {
     const { clock, log } = this.#deps
     const { input, isActive } = task
     if (task.failures === 0) log.error({ ip: input.ip, action, detail }, 'failover.hook failed')
-    // If this host was offline, another balancer may have taken the visitors, and died since.
+    // If this host was offline, another load balancer may have taken over the traffic and then died, so
+    // the calls must be repeated.
     if (action !== 'check' || !this.#isCheckBroken) this.forgetCalls()
     task.failed = action
     const maxMs = Math.max(isActive ? RETRY_MS.activeMax : RETRY_MS.backupMax, namesMsOf(input))

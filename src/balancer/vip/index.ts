@@ -1,8 +1,13 @@
 /**
- * vip: lets several balancers share an IP address. One of them is active. keepalived moves the address when that one
- * falls silent. All other moves are planned, one at a time, and break no connection: the successor forwards the
- * packets of old connections to the former active balancer. `election.ts` has the rules.
- * With `failover.hook`, the same election runs without keepalived, and the hook moves a floating address or DNS.
+ * Lets several load balancers share a virtual IP, which only the active load balancer holds.
+ *
+ * keepalived moves the virtual IP when the active load balancer stops responding. All other moves are
+ * planned switchovers, which happen one at a time. A switchover doesn't break connections, because the
+ * successor forwards the packets of existing connections to the previously active load balancer. The
+ * election rules are in `election.ts`.
+ *
+ * If `failover.hook` is set, the same election runs without keepalived, and the hook moves a floating
+ * IP or updates DNS.
  */
 export { releaseLeftovers, Sharing } from './drivers/shared-addresses.ts'
 export type { Election } from './election.ts'

@@ -1,6 +1,6 @@
 /**
- * This balancer, with its health and the elections of all its addresses. Pure: the agent and the simulator both
- * give it facts and reports, and carry out what it wants.
+ * Models this load balancer: its health, and the election for each of its virtual IPs. It does no I/O.
+ * The agent and the simulator both feed it facts and reports, and apply its decisions.
  */
 import { Election, type Memory } from './election.ts'
 import { type HealthFacts, HealthMeter } from './health.ts'
@@ -15,27 +15,28 @@ import type { AddressFacts, ElectionView, WantedVip } from './view.ts'
 export interface VipFacts {
   readonly health: HealthFacts
   readonly members: BalancerMembers
-  /** True if this node wants to join a cluster, and has found no member yet. */
+  /** True if this node is configured to join a cluster, but hasn't found another member yet. */
   readonly isJoining: boolean
   readonly learningFrom: ElectionView['learningFrom']
   readonly failover: ElectionView['failover']
-  /** The addresses in the configuration. */
+  /** The virtual IPs in the agent's configuration. */
   readonly configured: readonly string[]
-  /** The facts about each address that was added. */
+  /** The observed state of each virtual IP that was registered with `add`. */
   readonly addresses: ReadonlyMap<string, AddressFacts>
   readonly ports?: PortReport
   readonly split?: Split | undefined
 }
 
-/** A claim to send by gossip: this balancer is active for `ips`. */
+/** A gossip message that tells the nodes in `to` that this load balancer is active for `ips`. */
 export interface GossipClaim {
   readonly to: readonly string[]
   readonly ips: readonly string[]
 }
 
 /**
- * The longest time that a new agent waits for the reports of the other balancers. It is longer with
- * `failover.hook`, because then no ARP probe can find out that another balancer holds the address.
+ * The longest time that a newly started agent waits for the other load balancers' reports. The wait is
+ * longer with `failover.hook`, because an ARP probe then can't reveal that another load balancer holds
+ * the address.
  */
 const START_MS_MAX = { arp: 5_000, hook: 30_000 }
 export const GOSSIP_CLAIM_EVERY_MS = 500
@@ -52,7 +53,9 @@ export class LocalBalancer {
   #isHurried = false
   #claimedAtMs = -Infinity
 
-  /** @param savedReports the reports that the previous agent on this host had */
+  /**
+   * @param savedReports the other load balancers' reports, as saved by the previous agent on this host
+   */
   constructor(node: string, savedReports: readonly Report[], nowMs: number) {
     this.others = new OtherBalancers(savedReports, nowMs)
     this.#self = { node, health: 'down', livePools: 0 }
@@ -63,18 +66,21 @@ export class LocalBalancer {
     return this.#isLeaving
   }
 
-  /** True while this agent may not have heard of all balancers yet. */
+  /** True while this agent may not have received a report from every load balancer yet. */
   get isStarting(): boolean {
     return this.#isStarting
   }
 
-  /** True if the port is closed that most visitors need. */
+  /**
+   * True if other load balancers find this host's main public port closed. That is the HTTPS port if
+   * there is one, and otherwise the HTTP port.
+   */
   get isUnreachable(): boolean {
     const { httpPort, httpsPort = httpPort } = this.#ports ?? {}
     return this.#closedPorts().some(port => port === httpsPort)
   }
 
-  /** Begins to share an address. */
+  /** Starts taking part in the election for a virtual IP. */
   add(ip: string, saved: Memory | undefined, nowMs: number): Election {
     if (this.#elections.size === 0) [this.#isStarting, this.#startedAtMs] = [true, nowMs]
     const election = new Election(ip, saved, nowMs)
@@ -82,17 +88,26 @@ export class LocalBalancer {
     return election
   }
 
-  /** Begins to hand all addresses over. From now on, this balancer becomes active only if no other one can. */
+  /**
+   * Starts moving all virtual IPs to other load balancers. From now on, this load balancer becomes
+   * active only if no other one can.
+   */
   leave(): void {
     this.#isLeaving = true
   }
 
-  /** From now on, the addresses may move to any balancer, even to one that reaches fewer servers. */
+  /**
+   * Allows the virtual IPs to move to any load balancer from now on, even to one that can reach fewer
+   * servers.
+   */
   hurry(): void {
     this.#isHurried = true
   }
 
-  /** Makes one pass. An address that is missing in the result is no longer shared, and the host must release it. */
+  /**
+   * Runs one pass, and returns the desired state of each virtual IP. If a virtual IP is missing from
+   * the result, it is no longer in use, and the host must release it.
+   */
   decide(facts: VipFacts, nowMs: number): Map<string, WantedVip> {
     this.others.follow(facts.members, nowMs)
     this.#ports = facts.ports
@@ -104,7 +119,8 @@ export class LocalBalancer {
       if (election === undefined) continue
       const view = { canServe, ...address, ...this.#viewOf(ip, facts, nowMs) }
       const decided = election.decide(view, nowMs)
-      // An address that has left the configuration stays until its planned move has ended.
+      // A virtual IP that was removed from the configuration is kept until its planned move has
+      // finished.
       const isMoving = election.isMovingAway(nowMs) || election.isFinishing(nowMs)
       if (!view.isRemoved || view.isStarting || isMoving) wanted.set(ip, decided)
       else this.#elections.delete(ip)
@@ -118,8 +134,9 @@ export class LocalBalancer {
   }
 
   /**
-   * Returns the claim to gossip now, if one is due. The claim lets two active balancers notice each
-   * other when their reports do not get through. Gossip still arrives, because other members pass it on.
+   * Returns the claim to gossip now, or undefined if none is due. The claim lets two active load
+   * balancers notice each other when their direct reports don't get through. Gossip can still arrive in
+   * that case, because other members relay it.
    */
   nextGossipClaim(nowMs: number): GossipClaim | undefined {
     const to = this.others.silent(nowMs).slice(0, OTHERS_MAX)
@@ -143,19 +160,22 @@ export class LocalBalancer {
   }
 
   /**
-   * Returns all problems of one address.
-   * @param onHost the problems that were found on this host, for example that another machine has the
-   *   address
+   * Lists all problems of one virtual IP.
+   * @param onHost the problems that were found on this host, for example that another machine is using
+   *   the virtual IP
    */
   problemsOf(election: Election, onHost: readonly AddressProblem[], nowMs: number): AddressProblem[] {
     const { ip } = election
     const isStarting = this.#isStarting || nowMs - this.#startedAtMs < START_MS_MAX.arp
-    const own = isStarting ? [] : onHost // the owner may be a balancer that has not answered yet
+    // The virtual IP may belong to a load balancer that hasn't responded yet.
+    const own = isStarting ? [] : onHost
     const all = this.#participantsOf(election, nowMs)
     const { role } = election.report(nowMs)
     const silent = all.filter(({ isFresh }) => !isFresh)
-    // Without its cable, this balancer hears neither VRRP nor the agent of the active one.
-    // After a split, a backup hears the active balancer by VRRP before their agents meet.
+    // There are two cases in which an active load balancer may exist although this one has no report
+    // from it. If this host's link is down (role `fault`), it receives neither VRRP packets nor
+    // reports. And after a network partition, a standby receives VRRP packets before the agents
+    // reconnect.
     const isBlind =
       (role === 'fault' && silent.some(({ node }) => this.others.isMember(node))) ||
       (role === 'standby' && silent.length > 0)
@@ -170,8 +190,8 @@ export class LocalBalancer {
   }
 
   /**
-   * Returns a problem for each balancer on which a planned move would break connections. The obstacle
-   * `hook` is left out, because the operator has chosen it.
+   * Returns a problem for each load balancer on which a planned move would break connections. The
+   * obstacle `hook` isn't reported, because the operator chose to use a hook.
    */
   obstacles(nowMs: number): AddressProblem[] {
     return [this.#self, ...this.others.freshReports(nowMs)].flatMap(({ node: balancer, obstacle }) =>
@@ -187,7 +207,10 @@ export class LocalBalancer {
     return [{ code: 'vip-port-closed', source: this.report(nowMs).addresses[0]?.source, ports }]
   }
 
-  /** The last word of a silent balancer counts, too. */
+  /**
+   * Lists this host's public ports that other load balancers found closed. The last report of a load
+   * balancer that has gone silent counts too.
+   */
   #closedPorts({ withLost = false } = {}): number[] {
     return closedPortsOf(
       this.#self.node,
@@ -204,7 +227,10 @@ export class LocalBalancer {
       !hasHeardAll && nowMs - this.#startedAtMs < START_MS_MAX[hasHook ? 'hook' : 'arp']
   }
 
-  /** @returns true if this balancer can serve */
+  /**
+   * Measures this load balancer's health, and stores it in `#self`.
+   * @returns true if this load balancer can serve traffic
+   */
   #measure(facts: VipFacts, nowMs: number): boolean {
     const sharing = this.others.freshReports(nowMs).filter(({ addresses }) => addresses.length > 0)
     const livePoolsElsewhere = Math.max(0, ...sharing.map(({ livePools }) => livePools))
@@ -250,8 +276,8 @@ function toParticipant(balancer: Reported): Participant {
 }
 
 /**
- * Converts a report or a saved state to JSON, in order to detect changes. Fields that end in `Ms` are
- * left out, because they change all the time.
+ * Converts a report or saved state to JSON that can be compared to detect changes. Fields whose names
+ * end in `Ms` are omitted, because they change constantly.
  */
 export function withoutDurations(value: unknown): string {
   return JSON.stringify(value, (key, field: unknown) => (key.endsWith('Ms') ? undefined : field))

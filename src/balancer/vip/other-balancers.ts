@@ -1,22 +1,27 @@
-/** Keeps what the other balancers have said: their reports, and their claims by gossip. Pure. */
+/**
+ * Stores the reports and gossiped claims that were received from the other load balancers. Does no I/O.
+ */
 import { FORGET_AFTER_MS, OTHERS_MAX, type Other, type Report } from './report.ts'
 import type { ElectionView } from './view.ts'
 
 /**
- * Maps each other member that announces itself as a balancer to its state in the cluster. This proves
- * nothing: any member can announce that.
+ * The cluster state of every other member that announces itself as a load balancer, keyed by name. The
+ * announcement isn't proof, because any member can make it.
  */
 export type BalancerMembers = ReadonlyMap<string, 'alive' | 'failed' | 'left'>
 
-/** Operators get an alert about a balancer that has not answered for this time. */
+/** An alert is raised for a load balancer that hasn't responded for this long. */
 export const SILENT_AFTER_MS = 10_000
 const FRESH_MS = 1_000
 /**
- * For this time after the agent's start, a balancer from the saved reports is assumed to be alive, even
- * if the cluster does not list it yet.
+ * For this long after the agent starts, a load balancer from the saved reports is assumed to be alive,
+ * even if the cluster doesn't list it yet.
  */
 const ADOPTED_MS = 10_000
-/** A claim that came by gossip stays valid this long, because its repetitions can be lost or delayed. */
+/**
+ * How long a gossiped claim stays valid. This spans several repetitions of the claim, because they can
+ * be lost or delayed.
+ */
 const GOSSIP_CLAIM_MS = 4_000
 
 export class OtherBalancers {
@@ -28,7 +33,7 @@ export class OtherBalancers {
   readonly #gossipClaims = new Map<string, { readonly ips: readonly string[]; readonly atMs: number }>()
   #members: BalancerMembers = new Map()
 
-  /** @param saved the reports that the previous agent on this host had */
+  /** @param saved the other load balancers' reports, as saved by the previous agent on this host */
   constructor(saved: readonly Report[], nowMs: number) {
     this.#startedAtMs = nowMs
     for (const report of saved) this.#known.set(report.node, { report, heardAtMs: nowMs - FRESH_MS })
@@ -38,7 +43,7 @@ export class OtherBalancers {
     return this.#members
   }
 
-  /** Stores the current balancer members of the cluster, and drops expired reports and claims. */
+  /** Stores the cluster's current list of load balancers, and drops expired reports and claims. */
   follow(members: BalancerMembers, nowMs: number): void {
     this.#members = members
     for (const [node, { heardAtMs }] of this.#known)
@@ -48,8 +53,11 @@ export class OtherBalancers {
   }
 
   /**
-   * @param isUnasked true if the other balancer has opened the connection
-   * @returns true if the report is new @throws if there are too many balancers
+   * Stores another load balancer's report.
+   * @param isUnasked true if the other load balancer pushed the report, rather than this one polling
+   *   for it
+   * @returns true if the report's version differs from the stored one
+   * @throws if there are too many load balancers
    */
   takeReport(report: Report, nowMs: number, isUnasked = false): boolean {
     if (!this.#known.has(report.node) && this.#known.size >= OTHERS_MAX) {
@@ -67,8 +75,9 @@ export class OtherBalancers {
   }
 
   /**
-   * Records a balancer's gossiped claim that it is active for these addresses. The claim is ignored
-   * unless that balancer is `silent`, because otherwise its report says the same.
+   * Records a load balancer's gossiped claim that it is active for the given virtual IPs. The claim is
+   * ignored unless that load balancer is `silent`, because its report would otherwise provide the same
+   * information.
    */
   takeGossipClaim(node: string, ips: readonly string[], nowMs: number): void {
     if (this.silent(nowMs).includes(node)) this.#gossipClaims.set(node, { ips, atMs: nowMs })
@@ -88,7 +97,7 @@ export class OtherBalancers {
     return this.reports().filter(({ node }) => this.#isFresh(node, nowMs))
   }
 
-  /** Returns the balancers that have the address in their reports. */
+  /** Lists the other load balancers whose last report includes the given virtual IP. */
   of(ip: string, nowMs: number): Other[] {
     const isAdopting = nowMs - this.#startedAtMs < ADOPTED_MS
     return [...this.#known.values()].flatMap(({ report, heardAtMs }) => {
@@ -102,24 +111,33 @@ export class OtherBalancers {
     })
   }
 
-  /** Returns the balancers that are alive in the cluster, but have not answered in the last second. */
+  /**
+   * Lists the load balancers that the cluster considers alive, but from which no report has arrived in
+   * the last second.
+   */
   silent(nowMs: number): string[] {
     return this.#alive().filter(node => !this.#isFresh(node, nowMs))
   }
 
-  /** Returns the balancers that have answered a request in the last second. */
+  /**
+   * Lists the load balancers that responded to a poll in the last second. Reports that were pushed to
+   * this load balancer don't count.
+   */
   reached(nowMs: number): string[] {
     return [...this.#known].flatMap(([node, { reachedAtMs = -Infinity }]) =>
       nowMs - reachedAtMs < FRESH_MS ? node : [],
     )
   }
 
-  /** True unless the balancer has left the cluster. */
+  /**
+   * Returns true if the load balancer is listed in the cluster and hasn't left it. A failed load
+   * balancer is still a member.
+   */
   isMember(node: string): boolean {
     return (this.#members.get(node) ?? 'left') !== 'left'
   }
 
-  /** True if each alive balancer has answered this agent. */
+  /** Returns true if a report has arrived from every live load balancer since this agent started. */
   haveAllAnswered(): boolean {
     return this.#alive().every(node => this.heardAtMs(node) > this.#startedAtMs)
   }

@@ -1,8 +1,8 @@
-/** Finds the interface and the router id of each address. Pure. */
+/** Chooses the network interface and the VRRP router ID for each virtual IP. Does no I/O. */
 import { ipToBytes } from '../../base/tools/index.ts'
 import { ROUTER_ID_MAX } from './schema.ts'
 
-/** An address of this host. */
+/** An IP address that is assigned to this host. */
 export interface HostAddress {
   readonly interface: string
   readonly ip: string
@@ -12,8 +12,8 @@ export interface HostAddress {
 export interface VipPlace {
   readonly interface: string
   /**
-   * This host's own IP address on the interface. Other balancers send VRRP packets and forwarded packets
-   * to it.
+   * This host's own IP address on the interface. Other load balancers send VRRP packets and forwarded
+   * packets to this address.
    */
   readonly source: string
 }
@@ -23,10 +23,12 @@ export function isIpv6(ip: string): boolean {
 }
 
 /**
- * Finds the interface for a shared address, and this host's own IP address on it.
- * @param own this host's addresses, without the shared ones and without `lo`
- * @param options.former the previous result. It is kept while it is valid, because a change reloads
- *   keepalived on all balancers
+ * Chooses the network interface for a virtual IP, and this host's own IP address on that interface.
+ * Returns undefined if no interface is suitable.
+ * @param own this host's addresses, excluding virtual IPs and addresses on `lo`
+ * @param chosen the `failover.interface` setting, or null to choose the interface by subnet
+ * @param options.former the previous result. It is kept as long as it is valid, because a change
+ *   reloads keepalived on all load balancers
  */
 export function placeOf(
   ip: string,
@@ -47,11 +49,14 @@ export function placeOf(
   return found && { interface: found.interface, source: found.ip }
 }
 
-/** Maps each address to its `virtual_router_id`. The order in the configuration does not matter. */
+/**
+ * Assigns a `virtual_router_id` to each virtual IP. The result doesn't depend on the order of `ips`.
+ * @param first the first ID to use, or null to derive each ID from the last byte of the virtual IP
+ */
 export function routerIdsOf(ips: readonly string[], first: number | null): Map<string, number> {
   const bytesOf = (ip: string) => Buffer.from(ipToBytes(ip) ?? [])
   const ids = new Map<string, number>()
-  const taken = new Set<string>() // IPv4 and IPv6 have separate ids
+  const taken = new Set<string>() // IPv4 and IPv6 have separate ID spaces
   for (const ip of [...ips].sort((a, b) => bytesOf(a).compare(bytesOf(b)))) {
     let id = first ?? (bytesOf(ip).at(-1) || ROUTER_ID_MAX)
     while (taken.has(`${isIpv6(ip)}${id}`)) id = (id % ROUTER_ID_MAX) + 1

@@ -1,19 +1,22 @@
-/** The active balancer's side of a planned move: when it transfers the address, and to whom. Pure. */
+/**
+ * The active load balancer's side of a planned move (switchover). Decides when to transfer the virtual
+ * IP, and to which load balancer. Does no I/O.
+ */
 import type { Transfer } from './report.ts'
 import type { MoveCause } from './status.ts'
 import { successorOf } from './successor.ts'
 import type { ElectionView } from './view.ts'
 
-/** The time in which a successor must accept a transfer. VRRP's own takeover time is added to it. */
+/** The time within which a successor must accept a transfer, not including VRRP's own takeover time. */
 const TRANSFER_MS = 5_000
 /**
- * A stopping balancer waits this long for a successor that has all servers. Then it accepts any
- * successor.
+ * How long a stopping load balancer waits for a successor that has all servers. After that, it accepts
+ * any successor.
  */
 const GOOD_SUCCESSOR_MS = 8_000
 /**
- * After `GOOD_SUCCESSOR_MS`, a stopping balancer waits this long for any successor. Then it stops
- * without a successor.
+ * How long a stopping load balancer waits for any successor once `GOOD_SUCCESSOR_MS` has elapsed. After
+ * that, it stops without a successor.
  */
 export const ANY_SUCCESSOR_MS = 4_000
 
@@ -22,12 +25,15 @@ export class PlannedMove {
   #failedTransfers = 0
   #leaving: { readonly sinceMs: number; urgentAtMs: number } | undefined
 
-  /** The transfer that is open. It ends when this balancer loses the address, or its time is up. */
+  /**
+   * The transfer that is in progress. It ends when this load balancer loses the virtual IP, or when the
+   * transfer times out.
+   */
   get transfer(): Transfer | undefined {
     return this.#transfer?.transfer
   }
 
-  /** True while a balancer that stops may still wait for a successor. */
+  /** Returns true while a stopping load balancer may still wait for a successor. */
   hasTimeLeft(nowMs: number): boolean {
     return this.#leaving !== undefined && nowMs < this.#leaving.urgentAtMs + ANY_SUCCESSOR_MS
   }
@@ -36,15 +42,15 @@ export class PlannedMove {
     this.#transfer = { transfer, untilMs: nowMs + TRANSFER_MS + 4 * failover.interval }
   }
 
-  /** Call it when this balancer has lost the address. */
+  /** Ends the current transfer. Call this when this load balancer has lost the virtual IP. */
   end(): void {
     this.#transfer = undefined
     this.#failedTransfers = 0
   }
 
   /**
-   * Starts the time limits for the move when this balancer begins to stop. Call it in each pass.
-   * Call it on a backup, too, because a backup can still become active.
+   * Starts the move's time limits when this load balancer begins to stop. Call this in every pass, even
+   * on a standby, because a standby can still become active.
    */
   followStop({ isLeaving, isHurried }: ElectionView, nowMs: number): void {
     if (!isLeaving) this.#leaving = undefined
@@ -54,9 +60,9 @@ export class PlannedMove {
   }
 
   /**
-   * Ends an expired transfer. Makes a new transfer if this balancer should not stay active.
-   * @param former the balancer that still has connections from the last move
-   * @param isChosen true if an operator has chosen this balancer in spite of its present health
+   * Ends an expired transfer, and begins a new transfer if this load balancer should not stay active.
+   * @param former the load balancer that still has connections from the previous move
+   * @param isChosen true if an operator chose this load balancer despite its current health
    */
   decide(view: ElectionView, former: string | undefined, isChosen: boolean, nowMs: number): void {
     if (this.#transfer !== undefined && nowMs >= this.#transfer.untilMs) {
@@ -73,19 +79,20 @@ export class PlannedMove {
     if (target === undefined) return
     if (target.waitsFor === undefined)
       return this.beginTransfer({ to: target.to, cause, isForced: true }, view, nowMs)
-    // A stop gives the connections of the running move as much time as its own ones.
+    // The previous move is still draining. Extend the deadline, so that its connections get as much
+    // time as this load balancer's own connections would.
     if (leaving !== undefined && nowMs - leaving.sinceMs < view.failover.drain)
       leaving.urgentAtMs = nowMs + GOOD_SUCCESSOR_MS
   }
 }
 
 /**
- * Returns the reason why the active balancer should hand the address over, or undefined if there is
- * none. A healthier backup alone is no reason.
+ * Returns the reason why the active load balancer should give up the virtual IP, or undefined if there
+ * is none. A standby with better health is not a reason by itself.
  */
 function causeToLeave(view: ElectionView, isChosen: boolean): MoveCause | undefined {
   const { health } = view.self
-  if (health === 'down') return undefined // keepalived gives the address up at once
+  if (health === 'down') return undefined // keepalived releases the virtual IP immediately
   if (view.isLeaving) return 'leaving'
   if (isChosen || view.isStarting) return undefined
   if (health === 'drained') return 'drained'

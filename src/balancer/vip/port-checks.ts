@@ -1,7 +1,11 @@
 /**
- * Tries the public ports of the other balancers, so that a closed one is found before a failover needs it. A port
- * counts as closed only if that balancer finds the same port open here, because a firewall may let only a CDN in.
- * Otherwise, a port that was open before is `lost`. That raises the same alert, but doesn't prevent a failover.
+ * Probes the public ports of the other load balancers, so that a closed port is found before a failover
+ * depends on it.
+ *
+ * A failing port counts as `closed` only if the other load balancer finds the same port open on this
+ * host, because a firewall that admits only a CDN makes every port look closed. Otherwise, a failing
+ * port that used to be open counts as `lost`. That raises the same alert, but doesn't prevent a
+ * failover.
  */
 import type { OtherBalancers } from './other-balancers.ts'
 import type { PortReport, Report } from './report.ts'
@@ -11,12 +15,18 @@ const PAUSE_MS = { open: 30_000, failing: 3_000 }
 const FAILURES_MIN = 3
 
 interface Check {
-  /** Maps each port to the number of its failed probes in a row. */
+  /** The number of consecutive failed probes for each port. */
   failures: ReadonlyMap<number, number>
-  /** The other balancer's own results. If they change, the firewalls of both may have changed. */
+  /**
+   * A fingerprint of the other load balancer's ports and its own probe results. A change triggers a new
+   * probe, because the firewalls of both hosts may have changed.
+   */
   key: string
   dueMs: number
-  /** A result counts when a later report shows that the balancer has run meanwhile. */
+  /**
+   * The result of the last probe. It only counts once a later report confirms that the other load
+   * balancer was still running.
+   */
   result?: { readonly open: ReadonlyMap<number, boolean>; seenAtMs?: number } | undefined
 }
 
@@ -26,7 +36,7 @@ export class PortChecks {
   readonly #others: OtherBalancers
   readonly #deps: Deps
   readonly #checks = new Map<string, Check>()
-  /** Maps each other load balancer to the ports that were open there at some time. */
+  /** The ports that were open at some point, keyed by the name of the load balancer. */
   readonly #wereOpen = new Map<string, number[]>()
 
   constructor(others: OtherBalancers, deps: Deps) {
@@ -34,7 +44,10 @@ export class PortChecks {
     this.#deps = deps
   }
 
-  /** Starts the probes that are due. Call it in each pass. @returns this balancer's findings, for its report */
+  /**
+   * Starts the probes that are due. Call this in every pass.
+   * @returns the probe results so far, for this load balancer's report
+   */
   follow(nowMs: number): PortReport {
     const sharing = this.#others.reports().filter(({ addresses }) => addresses.length > 0)
     for (const name of this.#checks.keys())
@@ -92,7 +105,11 @@ export class PortChecks {
   }
 }
 
-/** Returns the ports of a balancer that another one has found closed, or also lost, and none open. */
+/**
+ * Lists the ports of load balancer `node` that at least one report lists as closed, and that no report
+ * lists as open.
+ * @param withLost if true, lost ports count as closed too
+ */
 export function closedPortsOf(
   node: string,
   reports: readonly Pick<Report, 'ports'>[],

@@ -1,15 +1,18 @@
 /**
- * The priorities in VRRP. The active balancer is above all backups, so keepalived moves an address only if that
- * balancer is silent or gives up. In a planned move, the successor raises its priority above the active one.
+ * The VRRP priorities. The active load balancer has a higher priority than all standbys, so keepalived
+ * moves a virtual IP only if that load balancer stops advertising or gives the virtual IP up. In a
+ * planned move, the successor raises its priority above that of the active load balancer.
  */
 import type { Health } from './health.ts'
 import type { Standing } from './report.ts'
 
-/** With this priority, keepalived gives the address up at once, and takes no part in VRRP. */
+/**
+ * The priority at which keepalived releases the virtual IP immediately and stops taking part in VRRP.
+ */
 export const FAULT = 0
 export const LISTENING = 1
 export const ACTIVE = 200
-/** Wins against a balancer that has taken over behind a cut. */
+/** A priority that beats a load balancer that took over during a network partition. */
 export const LAST_WORD = 220
 /**
  * The highest priority that Muster uses. 255 is reserved for the owner of an address (RFC 5798, 5.2.4).
@@ -28,32 +31,37 @@ const BACKUP: Readonly<Record<Health, number>> = {
   down: FAULT,
 }
 /**
- * The difference in priority between one backup and the next. In VRRP, a backup delays its takeover by
- * (256 − priority) / 256 intervals. So with this difference, two backups do not take over at once.
+ * The difference in priority between one standby and the next. In VRRP, a standby delays its takeover
+ * by (256 − priority) / 256 intervals, so this difference keeps two standbys from taking over at the
+ * same time.
  */
 const STEP = 40
 /**
- * The bonus that `yieldingPriority` adds for the active balancer, so that a backup with the same health
- * does not take the address.
+ * The bonus that `yieldingPriority` gives the active load balancer, so that a standby with the same
+ * health doesn't take over the virtual IP.
  */
 const ACTIVE_POINTS = 10
 
-/** @param position the number of backups that should take over before this one */
+/**
+ * Returns the VRRP priority of a standby, based on its health and its rank.
+ * @param position the number of standbys that should take over before this one
+ */
 export function backupPriority({ health, livePools }: Standing, position: number): number {
-  // A backup without servers may call itself ready, because the active balancer with servers is out of reach.
+  // Cap the priority of a standby that has no live servers. Its health can still be `ready` if it
+  // cannot reach the active load balancer to compare pools.
   const limit = livePools > 0 ? ACTIVE : BACKUP['all-pools-empty']
   return Math.max(LISTENING + 1, Math.min(BACKUP[health], limit) - STEP * position)
 }
 
 /**
- * Returns the lowered priority of an active balancer that is unhealthy, but reaches no other agent to
- * plan a move. A healthier backup then takes over by VRRP.
+ * Returns the lowered priority for an active load balancer that is unhealthy, but cannot reach another
+ * agent to plan a move. A healthier standby then takes over through VRRP.
  */
 export function yieldingPriority(health: Health): number {
   return BACKUP[health] + ACTIVE_POINTS
 }
 
-/** Returns the priority that wins against another active balancer. */
+/** Returns a priority that beats another active load balancer with the given priority. */
 export function priorityAbove(priority: number): number {
   return Math.min(PRIORITY_MAX, Math.max(ACTIVE, priority) + 1)
 }

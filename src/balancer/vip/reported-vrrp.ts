@@ -1,12 +1,16 @@
 /**
- * Plays keepalived's part in the election if `failover.hook` moves the visitors. The balancers' reports stand for
- * VRRP's advertisements, so no protocol 112 and no common link are needed. Pure.
+ * Takes keepalived's place in the election when `failover.hook` moves the traffic. The load balancers'
+ * reports replace VRRP's advertisements, so the hosts need neither IP protocol 112 nor a shared network
+ * segment. Does no I/O.
  */
 import { ACTIVE, FAULT } from './priority.ts'
 import type { Other } from './report.ts'
 import type { AddressFacts, VrrpState, WantedVip } from './view.ts'
 
-/** A master bears a dead HAProxy for this long. HAProxy is back sooner than a provider moves the visitors. */
+/**
+ * How long the master stays active while its HAProxy is down. HAProxy usually restarts faster than a
+ * hosting provider can move the traffic.
+ */
 const FAULT_AFTER_MS = 2_000
 
 export class ReportedVrrp {
@@ -29,8 +33,11 @@ export class ReportedVrrp {
   }
 
   /**
-   * @param mustWait true if the active balancer sends no reports, but this one must not take its visitors
-   * @returns true if the facts have changed
+   * Advances the simulated VRRP state, based on this load balancer's priority and the other load
+   * balancers' reports.
+   * @param mustWait true if the active load balancer sends no reports, but this load balancer must not
+   *   take over its traffic
+   * @returns true if `facts` changed
    */
   step(
     { priority, isArmed }: Pick<WantedVip, 'priority' | 'isArmed'>,
@@ -54,7 +61,8 @@ export class ReportedVrrp {
       other.priority > priority || (other.priority === priority && other.node < this.#node)
     const active = fresh.filter(({ role }) => role === 'active')
     if (active.some(isAbove)) return 'BACKUP'
-    // Only the successor in a planned move takes over from a balancer that works.
+    // A working load balancer is only displaced by the successor in a planned move, whose priority is
+    // above `ACTIVE`.
     if (isMaster || priority > ACTIVE) return 'MASTER'
     const hasBetterBackup = fresh.some(other => other.role !== 'listening' && isAbove(other))
     return active.length > 0 || mustWait || hasBetterBackup ? 'BACKUP' : 'MASTER'

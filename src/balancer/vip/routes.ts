@@ -1,11 +1,17 @@
 import * as z from 'zod'
 import { type InternalRoutes, KIB, params } from '../../cluster/api/server.ts'
 
-/** The poller checks the other fields, because an invalid response would pause the polling for minutes. */
+/**
+ * Validates only two fields of a report. The poller validates the rest, because a response that failed
+ * validation here would pause polling for minutes.
+ */
 const AnyReport = z.looseObject({ node: z.string(), version: z.int() })
 
 export const VIP_ROUTES = {
-  /** With `since`, waits up to 250 ms for a report with another `version`. */
+  /**
+   * Returns this load balancer's report. If `since` is given, waits up to 250 ms for a report with a
+   * different `version`.
+   */
   'GET /internal/address-report': {
     rights: ['balancer'],
     query: z.object({ since: params.wholeNumber().optional() }),
@@ -14,7 +20,10 @@ export const VIP_ROUTES = {
     isForBalancers: true,
     showsSecrets: true,
   },
-  /** Takes the report of a balancer that this one cannot ask. So a cut in one direction is no split. */
+  /**
+   * Receives a report that is pushed by a load balancer that this one cannot poll. As a result, a
+   * connection failure in only one direction doesn't count as a network partition.
+   */
   'POST /internal/address-report': {
     rights: ['balancer'],
     body: AnyReport,

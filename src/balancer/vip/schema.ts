@@ -5,7 +5,10 @@ import { command, duration, line, listOf, orNull, section, text } from '../../ba
 
 export const ADDRESSES_MAX = 16
 export const ROUTER_ID_MAX = 255
-/** Stands for the shared address if the hook moves the visitors by DNS. */
+/**
+ * The placeholder that is used instead of a virtual IP when the hook moves the traffic by changing DNS
+ * records.
+ */
 export const DNS = 'DNS'
 
 const RULE = 'must be an IP address such as 10.0.0.50, without a port or a prefix length'
@@ -72,7 +75,10 @@ export const failover = section({
     ),
 }).describe('How traffic moves from one load balancer to another.')
 
-/** Returns the addresses for which the balancers choose an active one. */
+/**
+ * Lists the addresses for which the load balancers elect an active one. These are the configured
+ * virtual IPs, or just `DNS` if there is a hook but no virtual IP.
+ */
 export function electedAddressesOf(settings: AddressSettings): readonly string[] {
   return settings.address.length === 0 && settings.failover.hook !== null ? [DNS] : settings.address
 }

@@ -1,6 +1,6 @@
 /**
- * The alerts and sentences about shared addresses. The CLI uses them too, so this file imports only
- * types from the rest of the module.
+ * The alerts and messages about virtual IPs. The CLI also uses them, so this file imports only types
+ * from the rest of the module.
  */
 import {
   age,
@@ -25,11 +25,11 @@ import type {
   VipRole,
 } from './index.ts'
 
-/** A move of a shared address, or the reason why it is refused. */
+/** A move of a virtual IP, or the reason why a move was refused. */
 export type MoveMessage = MoveRefusal | (Move & { readonly code: 'vip-moved' })
 export type AddressMessage = AddressProblem | MoveMessage
 
-/** A balancer's state for one shared address, as the API returns it. */
+/** A load balancer's state for one virtual IP, as the API returns it. */
 interface Balancer {
   readonly name: string
   readonly role: string
@@ -50,8 +50,8 @@ interface Address {
 const FIREWALL = 'TCP port 7947 and, for keepalived, IP protocol 112 (VRRP)'
 
 /**
- * The common fields of the alerts that say that a balancer cannot hold a shared address. The balancer
- * still works at its own addresses.
+ * The common fields of all alerts about a load balancer that cannot hold a virtual IP. Such a load
+ * balancer still works at its own addresses.
  */
 const CANNOT_HOLD = {
   code: 'vip-cannot-hold',
@@ -70,7 +70,7 @@ const BLOCKED = {
 export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
   'vip-two-active': {
     topic: 'host',
-    // Afterwards, `status` still names both for some minutes.
+    // The alert remains for some minutes after the conflict is over, but only as information.
     severity: ({ agoMs }) => (agoMs > 0 ? 'info' : 'critical'),
     subject: ({ ip }) => ip,
     summary: ({ ip }) => say`${ip} has more than one active load balancer`,
@@ -176,7 +176,7 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
   'failover-withheld': {
     topic: 'host',
     severity: 'warning',
-    forMs: 5_000, // this side may be starting a replica
+    forMs: 5_000, // this side of the partition may still be starting a replica
     summary: ({ node, names }) => say`${node} is not taking over ${names}`,
     description: ({ node, names, isUnreachable }) =>
       say`requests for ${names} still go to a load balancer that is not responding. ${node} is not taking over, because ${isUnreachable ? HEALTH.unreachable : 'it lacks the necessary servers or data'}`,
@@ -188,7 +188,7 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
   'failover-hook-fails': {
     topic: 'host',
     severity: ({ isMoving }) => (isMoving ? 'critical' : 'warning'),
-    forMs: 5_000, // a provider's API fails now and then
+    forMs: 5_000, // providers' APIs fail occasionally
     summary: ({ node }) => say`The failover hook on ${node} is failing`,
     description: ({ ip, isActive, detail }) =>
       say`balancer.failover.hook is failing for ${ip} (${detail}). ${isActive ? 'This load balancer is active, but users may not reach it' : 'This load balancer is a standby and may be unable to take over'}`,
@@ -241,7 +241,10 @@ const ROLES: Readonly<Record<Exclude<VipRole, 'active'> | 'former active' | 'unk
   fault: 'cannot hold it',
 }
 
-/** The explanation of each obstacle. Each text continues a sentence that begins like "on lb-1,". */
+/**
+ * The explanation of each obstacle. Each string continues a sentence that begins with, for example, "on
+ * lb-1,".
+ */
 const OBSTACLES: Readonly<Record<Obstacle, string>> = {
   'no-nft': 'the nft command is missing. Install the nftables package there',
   'no-ss': 'the ss command is missing. Install the iproute2 package there',
@@ -255,7 +258,7 @@ const OBSTACLES: Readonly<Record<Obstacle, string>> = {
   hook: 'balancer.failover.hook moves the address, so Muster cannot forward packets to the previously active load balancer',
 }
 
-/** Returns the message of `notify` about a move. */
+/** Returns the notification text for traffic that has moved to a load balancer. */
 export function arrivalText({ names, to, from, cause, lacking, mayReturn }: Arrival): string {
   const back = mayReturn
     ? ' If the other load balancer is still running, it will take the address back.'
@@ -263,7 +266,10 @@ export function arrivalText({ names, to, from, cause, lacking, mayReturn }: Arri
   return say`Requests for ${names} now go to ${to}${ifKnown`, because ${moveCause({ from, cause })}`}.${ifKnown` ${to} cannot serve ${lacking}.`}${back}`
 }
 
-/** Returns for example `lb-1 holds 10.0.0.50; lb-2 is a backup (ready)`. */
+/**
+ * Describes who holds a virtual IP, for example `lb-1 holds 10.0.0.50 (ready); lb-2 is a standby
+ * (ready)`.
+ */
 export function addressSummary(address: Address): string {
   const { ip, active, balancers } = address
   const isActive = ({ name }: Balancer) => active.includes(name)
@@ -278,8 +284,8 @@ export function addressSummary(address: Address): string {
 }
 
 /**
- * Returns the role to display. The reported role can be outdated: a balancer that has lost power still
- * has `active` in its last report.
+ * Returns the role to display for a load balancer. The reported role can be outdated: for example, a
+ * load balancer that lost power still has the role `active` in its last report.
  */
 export function addressRole({ active }: Address, { name, role, isSilent }: Balancer): string {
   if (active.includes(name)) return 'active'
@@ -287,7 +293,7 @@ export function addressRole({ active }: Address, { name, role, isSilent }: Balan
   return role === 'active' ? 'former active' : role
 }
 
-/** Describes a balancer's health, and the progress of its move or drain. */
+/** Describes a load balancer's health, and the progress of its move or drain. */
 export function addressBalancerText({ movingTo }: Address, balancer: Balancer): string {
   if (balancer.isSilent) return 'its agent is not responding'
   const move = balancer.role === 'active' ? ifKnown`; moving the address to ${movingTo}` : ''
@@ -295,7 +301,10 @@ export function addressBalancerText({ movingTo }: Address, balancer: Balancer): 
   return say`${healthText(balancer.health)}${move}${rest}`
 }
 
-/** Describes what a drained balancer is still used for, such as `it still holds a shared address`. */
+/**
+ * Describes what a drained load balancer is still being used for, such as
+ * `it still holds a virtual IP`.
+ */
 export function addressUseText(
   use: { readonly held: number } & Pick<Balancer, 'connections' | 'oldestMs'>,
 ): string {
@@ -303,7 +312,9 @@ export function addressUseText(
   return use.connections === 0 ? 'it holds no virtual IP' : `it ${connectionsText(use)}`
 }
 
-/** Returns for example `still has 14 connections, oldest 3 m`. */
+/**
+ * Describes the connections that are still open, for example `still has 14 connections, oldest 3 m`.
+ */
 export function connectionsText(left: Pick<Balancer, 'connections' | 'oldestMs'>): string {
   if (left.connections === undefined) return 'may still have open connections'
   return say`still has ${count(left.connections, 'connection')}${ifKnown`, oldest ${age(left.oldestMs)}`}`

@@ -1,31 +1,47 @@
-/** Says which names each side of a split can serve (docs/decisions/0075). Pure. */
+/**
+ * Determines which domains each side of a network partition can serve (docs/decisions/0075). Does no
+ * I/O.
+ */
 import { groupBy } from '../../base/tools/index.ts'
 
-/** The hosts that the requests of one pool need, by their addresses in the cluster. */
+/**
+ * The hosts that one pool depends on to serve requests. Hosts are identified by their IP addresses in
+ * the cluster.
+ */
 export interface PoolHosts {
   readonly pool: string
-  /** Its names in DNS. */
+  /** The pool's domains. */
   readonly names: readonly string[]
   readonly servers: readonly { readonly ip: string; readonly isReady: boolean }[]
-  /** The hosts that could start a server. */
+  /** The hosts that could start a server for the pool. */
   readonly hosts: readonly string[]
-  /** The hosts on which a request starts one, because of `min: 0`. */
+  /**
+   * The hosts on which an incoming request starts a server, because the service scales to zero
+   * (`min: 0`).
+   */
   readonly wakesOn: readonly string[]
-  /** The hosts of its application's backing services, such as a database. It needs all of them. */
+  /**
+   * The hosts that run the application's backing services, such as its database. The pool needs all of
+   * these hosts.
+   */
   readonly backing: readonly string[]
 }
 
-/** A pool without a name in DNS counts as one name. */
+/**
+ * What this side of a network partition can serve, compared with the other side. A pool that has no
+ * domain is counted as one domain.
+ */
 export interface Sides {
-  /** The names that this side can serve. */
+  /** The domains that this side can serve. */
   readonly served: readonly string[]
-  /** The part of `served` that the other side cannot serve. */
+  /** The domains in `served` that the other side cannot serve. */
   readonly exclusive: readonly string[]
-  /** The names that need a host on the other side. */
+  /** The domains that depend on a host on the other side. */
   readonly lacking: readonly string[]
   /**
-   * This side serves at least this many names more. It counts what this side does, against all that the other one
-   * could do. So it is never positive on both sides, even while both start replicas.
+   * A lower bound on how many more domains this side serves than the other side. It compares what this
+   * side actually serves with everything that the other side could possibly serve. As a result, it is
+   * never positive on both sides at once, even while both are starting replicas.
    */
   readonly lead: number
   /** The number of pools that this side can serve. */
@@ -34,7 +50,12 @@ export interface Sides {
 
 type Reach = (ip: string) => boolean
 
-/** @param mayBeThere true for each host that the other side may reach */
+/**
+ * Compares the domains that this side of a network partition serves with those that the other side
+ * could serve.
+ * @param isHere returns true for each host that this side can reach
+ * @param mayBeThere returns true for each host that the other side may be able to reach
+ */
 export function sidesOf(pools: readonly PoolHosts[], isHere: Reach, mayBeThere: Reach): Sides {
   const routes = pools.flatMap(pool =>
     (pool.names.length > 0 ? pool.names : [`pool ${pool.pool}`]).map(name => ({ name, pool })),
@@ -57,7 +78,11 @@ export function sidesOf(pools: readonly PoolHosts[], isHere: Reach, mayBeThere: 
   }
 }
 
-/** `empty`: it has no server on either side. Such a pool must not hold back the other pools of its name. */
+/**
+ * Returns whether this side of the partition can serve a pool. The result `empty` means that the pool
+ * has no ready server here and no server on the other side. An empty pool must not keep the other pools
+ * of its domain from being served.
+ */
 function stateOf(pool: PoolHosts, isHere: Reach): 'served' | 'lacking' | 'empty' {
   const { servers, wakesOn } = pool
   if (!couldRun(pool, isHere)) return 'lacking'

@@ -1,27 +1,31 @@
 /**
- * Finds out what is on this side, while another balancer cannot be reached. It asks each host itself, because
- * gossip and HAProxy's checks need some seconds longer than a failover.
+ * Determines which hosts are on this side of a network partition while another load balancer is
+ * unreachable. It probes each host directly, because gossip and HAProxy's health checks take several
+ * seconds longer than a failover does.
  */
 import type { Address } from '../../base/tools/index.ts'
 import type { OtherBalancers } from './other-balancers.ts'
 import { type PoolHosts, type Sides, sidesOf } from './sides.ts'
 
-/** A member of the cluster, or a host that only a release names. */
+/** A member of the cluster, or a host that is only known because a release lists it. */
 export interface ClusterHost extends Address {
   readonly node: string | undefined
   readonly isAlive: boolean
-  /** True if a release names it as a balancer. After a boot behind a cut, nothing else does. */
+  /**
+   * True if a release lists the host as a load balancer. If this host boots during a network partition,
+   * the release is its only source of that information.
+   */
   readonly isNamedBalancer: boolean
 }
 
-/** No probe rejects, and each ends within a time limit. */
+/** Network probes. They never reject, and each one has a timeout. */
 export interface Probes {
-  /** True if HAProxy works there. */
+  /** Resolves to true if HAProxy responds at the address. */
   answersVisitors(address: Address): Promise<boolean>
   isOpen(address: Address, isHttp: boolean): Promise<boolean>
 }
 
-/** The ports on which a balancer takes the requests for its names. */
+/** The ports on which a load balancer accepts requests for its domains. */
 export interface PublicPorts {
   readonly httpPort?: number | undefined
   readonly httpsPort?: number | undefined
@@ -33,23 +37,29 @@ export interface SplitDeps {
   readonly hosts: () => readonly ClusterHost[]
   readonly pools: () => readonly PoolHosts[]
   readonly ports: () => PublicPorts
-  /** Asks for another pass. */
+  /** Requests another pass of the control loop. */
   readonly wake: () => void
 }
 
 export interface Split {
-  /** The balancers that send no reports. Empty in a cut of one direction, and just after a split. */
+  /**
+   * The load balancers from which no reports arrive. The list is empty if connections fail in only one
+   * direction, and just after a network partition has healed.
+   */
   readonly silent: readonly string[]
-  /** Undefined until the first probes have ended. */
+  /** The results of the probes. Undefined until the first round of probes has finished. */
   readonly found: Found | undefined
 }
 
 export interface Found extends Sides {
   /** The time at which the probes began. */
   readonly atMs: number
-  /** The silent balancers whose HAProxy answers. */
+  /** The silent load balancers whose HAProxy still responds. */
   readonly answering: readonly string[]
-  /** True if the silent balancers have failed, and most hosts are on this side. Only one side can say so. */
+  /**
+   * True if the cluster has marked all silent load balancers as failed, and most hosts are on this
+   * side. This can be true on only one side.
+   */
   readonly hasMajority: boolean
 }
 
@@ -66,21 +76,33 @@ interface Round {
   readonly answering: readonly string[]
 }
 
-/** After a cut, a host needs up to this time to hear all others again. WireGuard tries each peer every 5 s. */
+/**
+ * The time that a host may need to reach all other hosts again after a network partition heals.
+ * WireGuard retries each peer every 5 s.
+ */
 export const REJOIN_MS = 10_000
 const PAUSE_MS = { min: 500, perHost: 50 }
-/** Any member can invent more hosts than a cluster has. */
+/**
+ * The maximum number of hosts to probe. The limit is needed because any member can announce hosts that
+ * don't exist.
+ */
 const HOSTS_MAX = 300
-/** After a split, HAProxy has the servers of the other side back within this time. */
+/**
+ * The time within which HAProxy puts the other side's servers back into rotation after a network
+ * partition heals.
+ */
 const RECOVERY_MS = 20_000
 
 export class SplitDetector {
   readonly #others: OtherBalancers
   readonly #deps: SplitDeps
-  /** Probes count only for the balancers that were unreached when they began. */
+  /**
+   * The probe state for the current set of unreachable load balancers, which `key` identifies. When the
+   * set changes, earlier probe results are discarded.
+   */
   #state: { readonly key: string; isProbing?: boolean; last?: Round } = { key: '' }
   #cutAtMs = -Infinity
-  /** Maps each host to the start of the last probe that it has not answered. */
+  /** For each host, the start time of the last probe to which it didn't respond. */
   #missedAtMs = new Map<string, number>()
 
   constructor(others: OtherBalancers, deps: SplitDeps) {
@@ -88,7 +110,11 @@ export class SplitDetector {
     this.#deps = deps
   }
 
-  /** Starts probes if they are due. Call it in each pass. @returns undefined while all is in reach */
+  /**
+   * Starts a round of probes if one is due. Call this in every pass.
+   * @returns the current partition, or undefined if all load balancers are reachable and no partition
+   *   has healed recently
+   */
   follow(nowMs: number): Split | undefined {
     const hosts = this.#deps.hosts()
     const unreached = this.#unreached(hosts, nowMs)
@@ -143,7 +169,9 @@ export class SplitDetector {
     const answersAt = async (ip: string | undefined) =>
       ip !== undefined && port !== undefined && (await probes.answersVisitors({ ip, port }))
     state.isProbing = true
-    // A refusal proves nothing, because a firewall can send it. But HAProxy also answers while its agent restarts.
+    // A host counts as reachable only if it accepts a connection, because a refusal can come from a
+    // firewall. Probe HAProxy as well as the agent, because HAProxy keeps responding while its agent
+    // restarts.
     const [open, inside, outside] = await Promise.all([
       Promise.all(asked.map(host => probes.isOpen(host, false))),
       Promise.all(unreached.map(({ host }) => answersAt(host?.ip))),
@@ -160,8 +188,9 @@ export class SplitDetector {
     this.#missedAtMs = new Map(
       asked.map(({ ip }) => [ip, here.includes(ip) ? (this.#missedAtMs.get(ip) ?? -Infinity) : atMs]),
     )
-    // When a cut heals, servers can answer sooner than the balancer that has the visitors. This side would take them
-    // for a moment. So a host that is back counts only after `REJOIN_MS`, or after two probes if that balancer is dead.
+    // When a network partition heals, servers can become reachable before the load balancer that has
+    // the traffic does, and this side would briefly take the traffic over. To prevent that, a returning
+    // host counts only after `REJOIN_MS`, or after two probes if that load balancer is dead.
     const sinceMs = answering.length > 0 ? atMs - REJOIN_MS : (state.last?.atMs ?? atMs)
     const cut = [...this.#missedAtMs].flatMap(([ip, missedAtMs]) => (missedAtMs >= sinceMs ? ip : []))
     state.last = { atMs, cut: new Set(cut), answering }
@@ -177,7 +206,8 @@ export class SplitDetector {
     const isHere = (ip: string) => !cut.has(ip)
     const here = new Set(hosts.flatMap(({ ip, isAlive }) => (isAlive && isHere(ip) ? ip : [])))
     const isOnlyAgent = silent.some(({ host }) => host !== undefined && isHere(host.ip))
-    // While gossip calls it alive, other members may reach it.
+    // As long as gossip considers a silent load balancer alive, other members may still be able to
+    // reach it.
     const hasFailed = silent.every(({ host }) => !host?.isAlive)
     const mayBeThere = (ip: string) => isOnlyAgent || (hasFailed ? !here.has(ip) : ip !== node.ip)
     const hasMajority = hasFailed && 2 * here.size > hosts.length

@@ -1,20 +1,23 @@
-/** Chooses the balancer to which the active one hands an address over. Pure. */
+/** Chooses the load balancer to which the active one transfers a virtual IP. Does no I/O. */
 import { compareHealth } from './health.ts'
 import { bestFirst, isCandidate, type Other, type Standing } from './report.ts'
 import type { MoveRefusal, MoveRequest, MoveTarget } from './status.ts'
 
-/** The balancers of one address, as the active one sees them. */
+/** The load balancers that share one virtual IP, as the active load balancer sees them. */
 export interface Balancers {
   readonly self: Standing
   readonly others: readonly Other[]
   /**
-   * The former active balancer, while it still has connections. The last move is not finished until they
-   * have ended.
+   * The previously active load balancer, as long as it still has open connections. The previous move
+   * isn't finished until they have closed.
    */
   readonly former: string | undefined
 }
 
-/** Returns the target of an operator's move, or why there is none. */
+/**
+ * Chooses the target of a move that an operator requested, or returns the reason why the move is
+ * refused.
+ */
 export function targetOf({ ip, to, isForced }: MoveRequest, all: Balancers): MoveTarget | MoveRefusal {
   const candidates = ranked(all).filter(({ node }) => to === undefined || node === to)
   const [good] = replacementsAmong(candidates, all)
@@ -22,7 +25,8 @@ export function targetOf({ ip, to, isForced }: MoveRequest, all: Balancers): Mov
   if (target === undefined) return { code: 'move-no-target', ip, to }
   if (isForced) return { to: target.node }
   if (good === undefined) {
-    const lacksServers = compareHealth(target.health, 'alone') <= 0 // its health shows that only after the hold-down
+    // Missing servers only show in `health` after the hold-down delay.
+    const lacksServers = compareHealth(target.health, 'alone') <= 0
     const health = lacksServers ? 'some-pools-empty' : target.health
     return { code: 'move-to-worse', ip, to: target.node, health }
   }
@@ -32,12 +36,14 @@ export function targetOf({ ip, to, isForced }: MoveRequest, all: Balancers): Mov
 }
 
 /**
- * Chooses the successor for an active balancer that is drained, stops, or cannot serve.
- * @param options.canServe if false, visitors already get errors, so the move does not wait for the
- *   previous move to finish
- * @param options.isUrgent true if the balancer stops in a moment, so any successor is better than none
- * @param options.failedTransfers the number of transfers that were not accepted. After each, the next
- *   candidate is tried
+ * Chooses the successor for an active load balancer that is drained, is stopping, or cannot serve
+ * traffic. Returns undefined if no candidate is suitable.
+ * @param options.canServe if false, clients are already getting errors, so the move doesn't wait for
+ *   the previous move to finish
+ * @param options.isUrgent true if the load balancer is about to stop, so that any successor is better
+ *   than none
+ * @param options.failedTransfers the number of transfers that were not accepted. Each failure advances
+ *   to the next candidate
  */
 export function successorOf(
   all: Balancers,
@@ -52,7 +58,8 @@ export function successorOf(
   const next = good[options.failedTransfers % good.length]
   if (!options.isUrgent)
     return next && (options.canServe ? afterRunningMove(next, all) : { to: next.node })
-  // The way back breaks no connection. A drained balancer hands the address on when it can.
+  // Prefer the previously active load balancer even though it is drained, because moving back breaks no
+  // connections. It passes the virtual IP on as soon as it can.
   const back = candidates.find(
     ({ node, health, livePools }) =>
       node === former && health === 'drained' && livePools >= self.livePools,
@@ -62,9 +69,9 @@ export function successorOf(
 }
 
 /**
- * Returns the target of a move. `waitsFor` is the former active balancer, if the move must wait until
- * that balancer has drained. The wait is needed because packets can be forwarded to only one balancer. A
- * move back to the former active balancer does not wait.
+ * Builds the target of a move. If the previously active load balancer is still draining, `waitsFor`
+ * names it, because packets can be forwarded to only one load balancer. A move back to that load
+ * balancer doesn't have to wait.
  */
 function afterRunningMove({ node }: Other, { former }: Balancers): MoveTarget {
   return { to: node, waitsFor: node === former ? undefined : former }
@@ -75,8 +82,8 @@ function ranked({ others }: Balancers): Other[] {
 }
 
 /**
- * Returns the candidates that can serve visitors as well as this balancer can. Candidates to which a
- * move breaks no connection and needs no wait come first.
+ * Returns the candidates that can serve clients as well as this load balancer can. Candidates sort
+ * first if moving to them breaks no connections and requires no wait.
  */
 function replacementsAmong(candidates: readonly Other[], { self, former }: Balancers): Other[] {
   const costOf = ({ node, obstacle }: Other) => (obstacle ? 2 : 0) + (node === former ? 0 : 1)

@@ -1,78 +1,90 @@
-/** The input and the output of the election for one address. Times come from `Clock.nowMs`. */
+/** The input and output of the election for one virtual IP. All times come from `Clock.nowMs`. */
 import type { Other, Standing } from './report.ts'
 import type { AddressSettings } from './schema.ts'
 import type { Move, Obstacle } from './status.ts'
 
 export type VrrpState = 'MASTER' | 'BACKUP' | 'FAULT'
 
-/** The state of one address, as keepalived and the kernel report it. */
+/** The state of one virtual IP, as keepalived and the kernel report it. */
 export interface AddressFacts {
   /**
-   * The state of keepalived's VRRP instance for the address, if it runs. In the state MASTER, the
-   * instance adds the address only if `isArmed` is true.
+   * The state of keepalived's VRRP instance for the virtual IP, or undefined if no instance is running.
+   * In the MASTER state, the instance only assigns the virtual IP if `isArmed` is true.
    */
   readonly vrrp:
     | { readonly state: VrrpState | undefined; readonly sinceMs: number; readonly isArmed: boolean }
     | undefined
-  /** True if the address is on an interface besides `lo`. */
+  /** True if the virtual IP is assigned to an interface other than `lo`. */
   readonly hasAddress: boolean
-  /** This host's own address on the interface, as it was last seen. */
+  /** This host's own IP address on the virtual IP's interface, as last observed. */
   readonly source: string | undefined
   /** True if the interface has a link, and still has the IP address `source`. */
   readonly hasSource: boolean
-  /** True if no machine has answered the last ARP probe for the address. */
+  /** True if no machine responded to the last ARP probe for the virtual IP. */
   readonly isUnanswered: boolean
-  /** The last attempt to set up packet forwarding: to which balancer, and whether it works. */
+  /**
+   * The result of the last attempt to set up packet forwarding: the load balancer that packets go to,
+   * and whether forwarding works.
+   */
   readonly forwarding: { readonly to: string; readonly works: boolean } | undefined
-  /** The last count of this host's connections to the address. */
+  /** The most recent count of the connections to the virtual IP that are open on this host. */
   readonly counted: { readonly open: number; readonly atMs: number } | undefined
   /** The start time of the oldest connection in `counted`, if HAProxy has reported it. */
   readonly oldestSinceMs: number | undefined
   readonly obstacle: Obstacle | undefined
-  /** The time at which `failover.hook` has sent the visitors to this balancer. */
+  /** The time at which `failover.hook` directed the traffic to this load balancer. */
   readonly routedSinceMs?: number | undefined
-  /** True if the hook has had the last word in a split: by its repeats, or for an operator. */
+  /**
+   * True if this load balancer's hook call prevailed during a network partition, either because this
+   * side keeps repeating its calls or because an operator moved the address here.
+   */
   readonly hasLastWord?: boolean
 }
 
-/** The complete input of one `Election.decide`. */
+/** The complete input of one call to `Election.decide`. */
 export interface ElectionView extends AddressFacts {
   readonly self: Standing
   /**
-   * False if HAProxy does not answer, or lacks servers that another balancer has. See `MeasuredHealth`.
+   * False if HAProxy isn't responding, or if another load balancer has live servers in more pools. See
+   * `MeasuredHealth`.
    */
   readonly canServe: boolean
   readonly others: readonly Other[]
-  /** The balancers that do not answer, but say by gossip that they are active. */
+  /** The load balancers that send no reports, but claim through gossip that they are active. */
   readonly gossipClaims: readonly { readonly node: string; readonly heardAtMs: number }[]
-  /** True if this agent has just started, and may not have heard of all balancers. */
+  /**
+   * True if this agent has just started, and may not have received a report from every load balancer
+   * yet.
+   */
   readonly isStarting: boolean
-  /** True if the address is no longer in the configuration. */
+  /** True if the virtual IP was removed from the configuration. */
   readonly isRemoved: boolean
-  /** True if this balancer stops, or the address is removed. */
+  /**
+   * True if this load balancer is stopping, or if the virtual IP was removed from the configuration.
+   */
   readonly isLeaving: boolean
-  /** True if this balancer must stop soon, so it accepts any successor. */
+  /** True if this load balancer must stop soon, and therefore accepts any successor. */
   readonly isHurried: boolean
-  /** The balancers from which this balancer's HAProxy is still receiving stick tables. */
+  /** The load balancers from which this host's HAProxy is still receiving stick tables. */
   readonly learningFrom: readonly string[]
   readonly failover: Pick<AddressSettings['failover'], 'interval' | 'drain' | 'hook'>
 }
 
-/** The election's decision for one address: what keepalived and the kernel should do. */
+/** The election's decision for one virtual IP, which says what keepalived and the kernel should do. */
 export interface WantedVip {
   readonly priority: number
-  /** True if keepalived may put the address on the interface. */
+  /** True if keepalived may assign the virtual IP to the interface. */
   readonly isArmed: boolean
-  /** True if keepalived repeats its gratuitous ARP while it has the address. */
+  /** True if keepalived should send periodic gratuitous ARP while it holds the virtual IP. */
   readonly isAnnounced: boolean
-  /** The IP addresses of the balancers that are keepalived's unicast peers. */
+  /** The IP addresses of the load balancers that keepalived should use as its unicast peers. */
   readonly peers: readonly string[]
   /**
-   * This host forwards packets of connections that it does not know. They go to this balancer,
-   * which had the address before, or is handing it over now.
+   * The load balancer to which this host should forward the packets of unknown connections. That load
+   * balancer either held the virtual IP before, or is transferring it now.
    */
   readonly forwardTo: Other | undefined
   readonly needsCount: boolean
-  /** The change of the active balancer that this pass has found. */
+  /** Set if this pass detected that a different load balancer is now active. */
   readonly move: Move | undefined
 }

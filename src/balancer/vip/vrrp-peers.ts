@@ -1,13 +1,14 @@
-/** Remembers the addresses to which keepalived must send VRRP, for one shared address. Pure. */
+/** Tracks the peers to which keepalived must send VRRP packets for one virtual IP. Does no I/O. */
 import { type VipReport, FORGET_AFTER_MS, OTHERS_MAX, type Other } from './report.ts'
 
 export class VrrpPeers {
-  /** Maps each balancer's own IP address to the last time at which any balancer heard from its agent. */
+  /** When any load balancer last heard from each peer's agent, keyed by the peer's own IP address. */
   #heardAtMs = new Map<string, number>()
 
   /**
-   * Collects the peers from the reports of the other balancers: their own addresses, and the peers that
-   * they list. After a boot, these lists are the only way to learn of a balancer whose agent is down.
+   * Collects peers from the other load balancers' reports, which contain both the sender's address and
+   * the peers that the sender knows. After a boot, these lists are the only way to learn about a load
+   * balancer whose agent is down.
    */
   learn(others: readonly Other[], nowMs: number): void {
     const heard = others.flatMap(({ source, peers, heardAtMs }) => [

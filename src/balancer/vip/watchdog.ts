@@ -1,11 +1,18 @@
-/** Compares what keepalived says about one address with what the interface shows. Pure. */
+/**
+ * Detects mismatches between the state that keepalived reports for a virtual IP and the addresses on
+ * the network interface. Does no I/O.
+ */
 import { FAULT } from './priority.ts'
 import type { AddressFacts, WantedVip } from './view.ts'
 
-/** keepalived is restarted if its reported state and the address on the interface disagree this long. */
+/**
+ * keepalived is restarted if its reported state disagrees with the addresses on the interface for this
+ * long.
+ */
 const MISMATCH_MS_MAX = 3_000
 /**
- * If the address stays on a backup's interface this long, Muster assumes that somebody else added it.
+ * If the virtual IP stays on a standby's interface for this long, Muster assumes that another program
+ * added it.
  */
 const FOREIGN_MS = 500
 const REMOVAL_SHOWN_MS = 600_000
@@ -13,14 +20,15 @@ const REMOVAL_SHOWN_MS = 600_000
 export class Watchdog {
   #vrrp: AddressFacts['vrrp']
   #mismatchSinceMs: number | undefined
-  /** The last time at which keepalived had a known reason for its state FAULT. */
+  /** The last time at which there was a known reason for keepalived to be in the FAULT state. */
   #excusedAtMs = 0
   #removedAtMs = -Infinity
 
   /**
    * Compares keepalived's state with the interface, and records any mismatch.
-   * @param isWatched false while Muster may not change the address, or has found no interface for it
-   * @returns true if the address must be removed from the interface
+   * @param isWatched false while Muster isn't allowed to change the virtual IP, or hasn't found an
+   *   interface for it
+   * @returns true if the virtual IP must be removed from the interface
    */
   look(
     { vrrp, hasAddress }: AddressFacts,
@@ -34,7 +42,7 @@ export class Watchdog {
     const differs = isWatched && vrrp?.state !== undefined && isExpected !== hasAddress
     this.#mismatchSinceMs = differs ? (this.#mismatchSinceMs ?? nowMs) : undefined
     if (!hasAddress) return false
-    if (vrrp === undefined) return true // a killed keepalived leaves its address behind
+    if (vrrp === undefined) return true // keepalived leaves the virtual IP behind when it is killed
     const isForeign = vrrp.state !== 'MASTER' && this.#mismatchMs(nowMs) >= FOREIGN_MS
     if (isForeign) this.#removedAtMs = nowMs
     return isForeign
@@ -45,13 +53,19 @@ export class Watchdog {
     return this.#mismatchMs(nowMs) > MISMATCH_MS_MAX
   }
 
-  /** True if keepalived has been in its state FAULT for seconds, although Muster knows no reason. */
+  /**
+   * Returns true if keepalived has been in the FAULT state for longer than `MISMATCH_MS_MAX` without a
+   * known reason.
+   */
   isFaultUnexplained(nowMs: number): boolean {
     const sinceMs = Math.max(this.#vrrp?.sinceMs ?? nowMs, this.#excusedAtMs)
     return this.#vrrp?.state === 'FAULT' && nowMs - sinceMs > MISMATCH_MS_MAX
   }
 
-  /** True for ten minutes after the removal of an address that somebody else had added. */
+  /**
+   * Returns true for ten minutes after Muster removed a virtual IP that another program had added to
+   * the interface.
+   */
   hasRemovedForeign(nowMs: number): boolean {
     return nowMs - this.#removedAtMs < REMOVAL_SHOWN_MS
   }

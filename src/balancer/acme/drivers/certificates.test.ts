@@ -1,4 +1,7 @@
-/** Balancers in one process, with the real authority pebble. The name is a wildcard, so it needs no HAProxy. */
+/**
+ * Runs several load balancers in one process against Pebble, a real ACME server. The domain is a
+ * wildcard, which is validated through DNS, so the tests don't need HAProxy.
+ */
 // @module-tag system
 import { readFileSync, writeFileSync } from 'node:fs'
 import type { ServerResponse } from 'node:http'
@@ -24,7 +27,7 @@ let tier: Tier
 let authority: TestAuthority
 const scope = new Scope()
 let started = 0
-/** Added to the time that has really passed. */
+/** An offset that is added to the monotonic clock, to simulate elapsed time. */
 let elapsedMs = 0
 
 beforeAll(async () => {
@@ -43,7 +46,7 @@ afterAll(async () => {
 
 const settings = () => ({ ...authority.settings, dns_hook: 'true' })
 
-/** @param askOthers returns the responses of the other balancers */
+/** @param askOthers returns the responses of the other load balancers */
 async function startBalancer(askOthers: () => unknown[] | Promise<unknown[]> = () => []) {
   const node = `lb-${++started}`
   const files = new CertificateFiles(join(tier.directory, node))
@@ -101,7 +104,8 @@ test('two balancers that announce an order at the same moment make only one', as
   const both: Certificates[] = []
   const haveAnnounced = deferred()
   let isMet = false
-  // The first balancer that wants to order gets no response until the second one wants that, too.
+  // The first load balancer that wants to order gets no response until the second one wants to order
+  // too.
   const askOtherOf = (self: number) => async () => {
     const wanting = both.filter(balancer => balancer.sharedState().ordering !== undefined)
     isMet ||= wanting.length === 2
@@ -179,7 +183,8 @@ test('a balancer copies no certificate that no known authority has signed, and t
     certificate,
   )
   const [, issuer = ''] = good.pem.match(/-----BEGIN CERTIFICATE.*?END CERTIFICATE-----/gs) ?? []
-  const chain = `${readFileSync(certificate, 'utf8')}${issuer}` // a true authority that has not signed it
+  // The issuer is a real authority, but it didn't sign this certificate.
+  const chain = `${readFileSync(certificate, 'utf8')}${issuer}`
   const hosts = [{ host: HOST, pem: pemOf(good.authority, chain, readFileSync(key, 'utf8')) }]
   const { status, history } = await startBalancer(() => [{ node: 'other', nowMs: 0, hosts }])
   expect(status()?.certificate).toBeUndefined()
@@ -245,7 +250,8 @@ test.for(Object.entries(FAULTS))(
   'an order ends with a reason at each step if the authority %s',
   async ([fault, [code, answer]]) => {
     for (const step of ['/dir', '/sign-me-up', '/order-plz', '/my-order', '/certZ']) {
-      // Without an account's URL, an order makes 250 requests. The case with HTML has that already.
+      // Skipped because an order without an account URL makes 250 requests, and the HTML case already
+      // covers that.
       if (fault === 'answers null' && step === '/sign-me-up') continue
       authority.answer = ({ url = '' }, response) => url.startsWith(step) && Boolean(answer(response))
       const ordering = orderCertificate(requestFor(HOST), ORDER_DEPS, NEVER)
@@ -262,5 +268,6 @@ test('an authority that does not answer does not hold up the end of the agent', 
   const { status } = await startBalancer()
   await isAsked.promise
   await scope.move()[Symbol.asyncDispose]()
-  expect(status()?.problem).toBeUndefined() // so the next agent goes on at once
+  // No failure is recorded, so the next agent can continue immediately.
+  expect(status()?.problem).toBeUndefined()
 })

@@ -22,19 +22,19 @@ import { selfCheck } from './self-check.ts'
 
 export interface CertificateStatus {
   readonly host: string
-  /** The certificate that clients get. */
+  /** The certificate that HAProxy currently serves to clients. */
   readonly certificate: Omit<Certificate, 'pem'> | undefined
   /** True if a new certificate must be ordered, or if HAProxy has not loaded the newest one yet. */
   readonly isPending: boolean
-  /** True during the usual wait of a new name for its first certificate. */
+  /** True while a newly added domain is within the normal waiting time for its first certificate. */
   readonly isNew: boolean
-  /** The balancers that have this certificate. */
+  /** The names of the load balancers that serve this certificate. */
   readonly balancers: readonly string[]
-  /** The balancer that orders a certificate now. */
+  /** The load balancer that is currently ordering a certificate for this domain, if any. */
   readonly orderedBy: string | undefined
   /**
-   * Why there is no newer certificate.
-   * `by` is the balancer that had the problem. `retryInMs` is the time until the next order.
+   * The reason why no newer certificate is available. `by` names the load balancer that had the
+   * problem, and `retryInMs` is the time until the next order.
    */
   readonly problem:
     | (OrderProblem & { readonly by: string; readonly retryInMs?: number })
@@ -42,7 +42,10 @@ export interface CertificateStatus {
     | undefined
 }
 
-/** An order waits for a limit of the authority. `until` is the expected time of the order, in ISO 8601. */
+/**
+ * An order is delayed by one of the certificate authority's rate limits. `until` is the expected time
+ * of the order, in ISO 8601 format.
+ */
 interface LimitProblem {
   readonly code: 'acme-limit'
   readonly limit: LimitWait['limit']
@@ -51,12 +54,12 @@ interface LimitProblem {
 }
 
 interface CertificatesDeps extends Deps, OrderDeps {
-  /** The name of this balancer. */
+  /** The name of this load balancer. */
   readonly node: string
   readonly files: CertificateFiles
   /**
-   * The secret from which all balancers derive their shared ACME account. If it is undefined, this
-   * balancer creates an account of its own.
+   * The secret from which all load balancers derive their shared ACME account. If it is undefined, this
+   * load balancer creates its own account.
    */
   readonly balancerKey: Uint8Array | undefined
   /** Writes a record to the event log. */
@@ -67,10 +70,10 @@ interface CertificatesDeps extends Deps, OrderDeps {
     refusal?: string
   }) => void
   /**
-   * Asks the other balancers for their `sharedState`. Never rejects.
-   * @param known the ids of the certificates whose text is not needed
-   * @returns the balancers that were asked. `response` is undefined if a balancer has not answered.
-   * `isJoining` is true while this node still looks for its cluster
+   * Asks the other load balancers for their `sharedState`. Never rejects.
+   * @param known The IDs of the certificates whose PEM contents don't need to be sent.
+   * @returns The load balancers that were asked, with `response` undefined for any that didn't respond.
+   *   `isJoining` is true while this node is still trying to join its cluster.
    */
   readonly askOthers: (known: string[]) => Promise<{
     asked: readonly { name: string; ip: string; response: unknown }[]
@@ -78,27 +81,39 @@ interface CertificatesDeps extends Deps, OrderDeps {
   }>
 }
 
-/** The facts from the last response of another balancer. They are kept while that balancer is silent. */
+/**
+ * What another load balancer reported in its last response. This is kept while that load balancer
+ * doesn't respond.
+ */
 export interface LastKnown {
-  /** How far this balancer's clock is ahead of the other balancer's clock. Negative if it is behind. */
+  /**
+   * How far this load balancer's clock is ahead of the other load balancer's clock. Negative if it is
+   * behind.
+   */
   readonly aheadMs: number
-  /** Maps a host name to the expiry time of the certificate in the other balancer's HAProxy. */
+  /** Maps each host name to the expiry time of the certificate that the other load balancer serves. */
   readonly endsAtMs: ReadonlyMap<string, number>
   readonly isSilent?: boolean
 }
 
-/** Gives HAProxy exactly these certificates, unless it has them already. */
+/** Makes HAProxy serve exactly these certificates. Does nothing if HAProxy already has them. */
 type UpdateHaproxy = (texts: HaproxyTexts) => Promise<void>
 
 const PASS_INTERVAL_MS_MIN = 1_000
 const PASS_INTERVAL_MS_MAX = 30_000
-/** The most self-checks that run at one time. One that gets no response takes 3 to 6 s. */
+/**
+ * The maximum number of concurrent self-checks. A self-check that gets no response takes 3 to 6
+ * seconds.
+ */
 const SELF_CHECKS_MAX = 64
-/** The self-checks that one pass starts, unless an order waits for them. More would make each other time out on a small host. */
+/**
+ * The number of self-checks that one pass starts, unless an order is waiting for them. On a small host,
+ * more concurrent checks would cause each other to time out.
+ */
 const SELF_CHECKS_PER_PASS = 4
 /**
- * Orders wait at most this long for a balancer that does not answer. They wait because that balancer may
- * be ordering the same certificate.
+ * The longest time that orders wait for a load balancer that doesn't respond. They wait because that
+ * load balancer may be ordering the same certificate.
  */
 const SILENCE_MS_MAX = 20_000
 const CA_BYTES_MAX = 2 ** 20
@@ -107,10 +122,11 @@ const FIRST_ORDER =
   "found no saved certificate. If you see this message at every start, state_dir is not persistent: put it on a disk or a named volume, because Let's Encrypt issues only five certificates per week for the same domain"
 
 /**
- * Keeps a valid certificate for each host name, together with the other balancers. There is no leader.
- * Each pass copies newer certificates from the other balancers, saves them, and loads them into HAProxy.
- * If a certificate is still missing or due for renewal, this balancer orders it. The balancers make one
- * order at a time, within the authority's `Limits`.
+ * Maintains a valid certificate for each host name, in cooperation with the other load balancers and
+ * without a leader. Each pass copies newer certificates from the other load balancers, saves them, and
+ * loads them into HAProxy. If a certificate is still missing or due for renewal, this load balancer
+ * orders it. The load balancers place one order at a time, within the certificate authority's rate
+ * limits (see `Limits`).
  */
 export class Certificates {
   readonly #deps: CertificatesDeps
@@ -121,34 +137,45 @@ export class Certificates {
    */
   #hosts: readonly string[] = []
   #settings: AcmeSettings
-  /** The last response of each other balancer. */
+  /** The last response from each of the other load balancers. */
   #others: ReadonlyMap<string, AcmeState> = new Map()
-  /** Maps each other balancer to its clock offset and to the expiry times of its certificates. */
+  /**
+   * Maps each of the other load balancers to its clock offset and the expiry times of its certificates.
+   */
   readonly #lastKnown = new Map<string, LastKnown>()
-  /** When orders began to wait for a balancer that does not answer (`clock.nowMs`). */
+  /**
+   * The time (from `clock.nowMs`) at which orders began to wait for a load balancer that doesn't
+   * respond.
+   */
   #silentSinceMs: number | undefined
   #haveAllAnswered = true
-  /** The ACME account of the previous balancer key. Set while its certificates are still in use. */
+  /**
+   * The ACME account derived from the previous balancer key. It is only set while certificates from
+   * that account are still in use.
+   */
   #formerAccount: AcmeAccount | undefined
   /**
-   * The IDs of the events that are already in the event log: a certificate was read, copied or refused.
-   * These events recur in each pass, but are logged only once.
+   * The IDs of the events (a certificate was read, copied or refused) that are already in the event
+   * log. These events recur in every pass, but are logged only once.
    */
   readonly #recorded = new Set<string>()
   #silent: readonly string[] = []
-  /** The ids of the certificates in the last responses. Those that were not copied are not wanted again. */
+  /**
+   * The IDs of the certificates in the other load balancers' last responses. They aren't requested
+   * again, even if they weren't copied.
+   */
   #seen: readonly string[] = []
   #limits: Limits
-  /** The names that wait for a limit. */
+  /** The domains whose orders are delayed by a rate limit. */
   #waits: ReadonlyMap<string, LimitWait> = new Map()
   /** The Public Suffix List. It is loaded when the first order is due. */
   #suffixes: typeof import('tldts') | undefined
   #publicRoots: readonly X509Certificate[] | undefined
   readonly #selfChecking = new Set<HostState>()
-  /** When a name last got a certificate, in ms since 1970. */
+  /** The last time that any domain got a certificate, in milliseconds since the Unix epoch. */
   #lastCertificateMs = 0
   #ordering: (Applicant & { readonly stop: AbortController; done?: Promise<void> }) | undefined
-  /** Why this balancer cannot save its files, or give them to HAProxy. */
+  /** The reason why this load balancer cannot save its certificate files or load them into HAProxy. */
   #ownProblem: OrderProblem | undefined
   #isDiskChecked = false
   #changedAtMs: number
@@ -162,11 +189,11 @@ export class Certificates {
   }
 
   /**
-   * Reads the certificates of new host names from the disk. If a certificate is missing or due for
-   * renewal, copies it from the other balancers. Orders nothing. Call this before HAProxy gets the
-   * names.
-   * @param beforeAsking is awaited before the other balancers are asked
-   * @throws the system's error if a file cannot be read
+   * Reads the certificates for new host names from disk. If a certificate is missing or due for
+   * renewal, tries to copy it from the other load balancers, but never orders it. Call this before
+   * adding the host names to HAProxy.
+   * @param beforeAsking Awaited before the other load balancers are contacted.
+   * @throws The operating system's error if a file cannot be read.
    */
   async prepare(
     hosts: readonly string[],
@@ -212,7 +239,7 @@ export class Certificates {
     this.wake()
   }
 
-  /** Tries failed orders again soon, because an operator may have repaired something. */
+  /** Retries failed orders soon, because an operator may have fixed the cause. */
   requestRetry(): void {
     for (const state of this.#states.values()) state.requestRetry()
     this.wake()
@@ -224,7 +251,10 @@ export class Certificates {
     this.#passSoon()
   }
 
-  /** Forgets what is known about the disk and about the certificates of other balancers. */
+  /**
+   * Makes the next pass check the files on disk again, and request the other load balancers'
+   * certificates again.
+   */
   #distrust(): void {
     this.#seen = []
     this.#isDiskChecked = false
@@ -239,7 +269,7 @@ export class Certificates {
   async run(updateHaproxy: UpdateHaproxy, signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps
     signal.addEventListener('abort', () => this.wake())
-    // In this time, a restarted agent finds its former cluster.
+    // Wait before the first pass, so that a restarted agent has time to rejoin its cluster.
     await sleep(clock, PASS_INTERVAL_MS_MIN, signal).catch(() => undefined)
     while (!signal.aborted) {
       this.#wake = new AbortController()
@@ -252,8 +282,8 @@ export class Certificates {
   }
 
   /**
-   * Returns the `sharedState` for the balancer at `ip`. The event log records once for each certificate
-   * that this address has read it, with its private key.
+   * Returns the `sharedState` to send to the load balancer at `ip`. The first time that address reads a
+   * certificate and its private key, this is recorded in the event log.
    */
   shareWith(ip: string, known: readonly string[]): AcmeState {
     const shared = this.sharedState(new Set(known))
@@ -265,8 +295,9 @@ export class Certificates {
   }
 
   /**
-   * Returns the certificates, order attempts and limits that the other balancers may copy.
-   * @param known the ids of the certificates whose text is left out
+   * Returns the certificates, order attempts and rate limit state that the other load balancers may
+   * copy.
+   * @param known The IDs of the certificates whose PEM contents are omitted.
    */
   sharedState(known: ReadonlySet<string> = new Set()): AcmeState {
     const hosts = [...this.#states.values()].map(({ host, certificate, active, attempt }) => {
@@ -279,7 +310,10 @@ export class Certificates {
     return { node, nowMs: clock.wallMs(), ordering: this.#ordering?.host, hosts, limits }
   }
 
-  /** The path of the certificate that is in each `bind` line that has the ordered ones. */
+  /**
+   * The path of the placeholder certificate, which is included in every `bind` line that serves ACME
+   * certificates.
+   */
   get placeholder(): string {
     return this.#deps.files.placeholder
   }
@@ -309,7 +343,8 @@ export class Certificates {
   }
 
   /**
-   * Returns the clock offset and the certificates' expiry times of each other balancer, as last seen.
+   * Returns the last known clock offset and certificate expiry times of each of the other load
+   * balancers.
    */
   lastKnown(): [balancer: string, LastKnown][] {
     return [...this.#lastKnown].map(([name, known]) => [
@@ -318,7 +353,10 @@ export class Certificates {
     ])
   }
 
-  /** Returns the balancers that have not answered for a while. They may order the same certificates. */
+  /**
+   * Returns the names of the load balancers that haven't responded for a while, and that may therefore
+   * order duplicate certificates.
+   */
   silentBalancers(): readonly string[] {
     return this.#hosts.length === 0 || this.#waitsForResponse() ? [] : this.#silent
   }
@@ -361,7 +399,9 @@ export class Certificates {
     const next = queue.find(state => this.#isOrderDue(state))
     this.#startSelfChecks(queue, next?.isDoubtful !== false, account, signal)
     if (next === undefined) return
-    // The authority can need a minute to give up on a wrong name. A later attempt continues that order.
+    // Abort the order for a domain that is likely to fail if a working domain is waiting, because the
+    // certificate authority can take a minute to give up on a misconfigured domain. A later attempt
+    // resumes the aborted order.
     if (this.#ordering?.isDoubtful && !next.isDoubtful && next.host !== this.#ordering.host)
       this.#ordering.stop.abort()
     if (this.#ordering !== undefined || !this.#mayOrder(next)) return
@@ -377,8 +417,9 @@ export class Certificates {
   }
 
   /**
-   * Asks the other balancers for their state, and copies newer certificates and order attempts.
-   * @param ca the setting `acme.ca`
+   * Asks the other load balancers for their state, and copies their newer certificates and order
+   * attempts.
+   * @param ca The value of the `acme.ca` setting.
    */
   async #copyFromOthers(ca = this.#settings.ca): Promise<void> {
     const { clock, askOthers } = this.#deps
@@ -398,7 +439,8 @@ export class Certificates {
       for (const shared of other.hosts) {
         if (shared.pem !== undefined) {
           this.#copyCertificate(shared, `${name} at ${ip}`, ownRoots)
-          if (++copies % 20 === 0) await setImmediate() // 500 certificates take seconds, and gossip must go on
+          // Yield so that gossip keeps running, because 500 certificates take seconds.
+          if (++copies % 20 === 0) await setImmediate()
         }
         this.#states.get(shared.host)?.mergeAttempt(shared, aheadMs)
       }
@@ -411,12 +453,14 @@ export class Certificates {
     for (const state of this.#states.values()) state.correctTimes(clock.wallMs())
     this.#silent = asked.map(({ name }) => name).filter(name => !others.has(name))
     this.#haveAllAnswered = this.#silent.length === 0 && !isJoining
-    // Any member can claim to be a balancer, and come and go. So a due order waits only once.
+    // Don't restart the wait while an order is due. Any member can claim to be a load balancer, and
+    // could otherwise delay the order forever by repeatedly appearing and disappearing.
     if (!this.#haveAllAnswered) this.#silentSinceMs ??= clock.nowMs()
     else if (!this.#wantedStates().some(state => this.#isPauseOver(state)))
       this.#silentSinceMs = undefined
   }
 
+  /** Stores another load balancer's clock offset and certificate expiry times in `#lastKnown`. */
   #remember({ node, hosts }: AcmeState, aheadMs: number): void {
     const ends = hosts.flatMap(({ host, active }) => {
       const { certificate, active: own } = this.#states.get(host) ?? {}
@@ -431,8 +475,9 @@ export class Certificates {
   }
 
   /**
-   * Adopts another balancer's certificate if it is newer and has a trusted signature. Trusted are the
-   * public root CAs, the roots in `acme.ca`, and the CAs in the chain of the current certificate.
+   * Adopts another load balancer's certificate if it is newer and was signed by a trusted authority.
+   * The trusted authorities are the public root CAs, the roots in `acme.ca`, and the CAs in the current
+   * certificate's chain.
    */
   #copyCertificate(shared: SharedHost, from: string, ownRoots: string): void {
     const state = this.#states.get(shared.host)
@@ -468,9 +513,10 @@ export class Certificates {
   }
 
   /**
-   * Appends `#` and a short ID of the account to the authority's URL. A new balancer key changes the
-   * account, and so the URL. All certificates then seem to come from another authority, and are
-   * replaced. This is wanted: anyone who had the old balancer key also has their private keys.
+   * Returns the settings with `#` and a short account ID appended to the certificate authority's URL. A
+   * new balancer key changes the account and therefore the URL, so all certificates appear to come from
+   * a different authority and are replaced. This is intentional, because anyone who had the old
+   * balancer key could also have read the certificates' private keys.
    */
   #withAccount(settings: AcmeSettings): AcmeSettings {
     const secret = this.#sharedSecret()
@@ -487,8 +533,8 @@ export class Certificates {
   }
 
   /**
-   * Saves the certificates, the account, the attempts and the limits to the disk, if they have changed. Never
-   * throws: the next pass tries again.
+   * Saves the certificates, the account, the order attempts and the rate limit state to disk, if they
+   * changed. A failure is returned as `problem` instead of being thrown, and the next pass tries again.
    */
   async #save(): Promise<{ account?: AcmeAccount | undefined; problem?: OrderProblem }> {
     const { files } = this.#deps
@@ -503,7 +549,8 @@ export class Certificates {
       const saved = await files.readSecret()
       const known = this.#sharedSecret() ?? saved
       const secret = known ?? randomBytes(32).toString('base64')
-      if (known === undefined) await files.saveSecret(secret) // an account must not get lost
+      // Save a new secret first, so that its account can't be lost.
+      if (known === undefined) await files.saveSecret(secret)
       account = accountOf(secret)
       const isOutdated = ({ certificate, authority }: HostState) =>
         certificate !== undefined && certificate.authority !== authority
@@ -520,13 +567,14 @@ export class Certificates {
     }
   }
 
-  /** Gives HAProxy the newest certificates, also those that could not be saved. */
+  /** Loads the newest certificates into HAProxy, including any that could not be saved to disk. */
   async #activate(
     { thumbprint }: AcmeAccount,
     updateHaproxy: UpdateHaproxy,
   ): Promise<OrderProblem | undefined> {
     const states = this.#wantedStates()
-    const newest = states.map(({ certificate }) => certificate) // an order can end meanwhile
+    // Copied now, because an order can complete during the update.
+    const newest = states.map(({ certificate }) => certificate)
     try {
       await updateHaproxy(this.#deps.files.textsFor(thumbprint, states))
       for (const [index, state] of states.entries()) state.active = newest[index]
@@ -549,8 +597,9 @@ export class Certificates {
   }
 
   /**
-   * Starts the self-checks that have waited longest. No pass waits for them, because a wrong name is slow.
-   * @param isUrgent true if no good name is known that could be ordered
+   * Starts self-checks for the domains that have waited longest for one. The pass doesn't wait for the
+   * results, because checking a misconfigured domain is slow.
+   * @param isUrgent True if no domain that passed its self-check is ready to be ordered.
    */
   #startSelfChecks(
     queue: readonly HostState[],
@@ -561,8 +610,9 @@ export class Certificates {
     const { clock } = this.#deps
     const check = async (state: HostState) => {
       this.#selfChecking.add(state)
-      const isWildcard = state.host.startsWith('*.') // the authority checks it in DNS
-      // Node warns if one signal has more than ten listeners.
+      // The certificate authority validates a wildcard through DNS.
+      const isWildcard = state.host.startsWith('*.')
+      // Wrap the signal, because Node prints a warning if one signal has more than ten listeners.
       const result = isWildcard
         ? {}
         : await selfCheck(state.host, thumbprint, clock, AbortSignal.any([signal]))
@@ -584,9 +634,9 @@ export class Certificates {
   }
 
   /**
-   * Asks the other balancers once more, and orders only if none of them wants to order, too.
-   * `#ordering` is already set, so the others can see this balancer's intent. If two balancers
-   * both give up, jitter decides which one tries again first. Never rejects.
+   * Asks the other load balancers once more, and orders the certificate only if none of them is also
+   * about to order. `#ordering` is already set, so that the others can see this load balancer's intent.
+   * If two load balancers both back off, jitter decides which one retries first. Never rejects.
    */
   async #orderUnlessAnotherDoes(
     state: HostState,
@@ -609,11 +659,12 @@ export class Certificates {
     const onOrder = async (order: OrderAttempt['order']) => {
       attempt.order = order
       limits.spend('orders', applicant, clock.wallMs())
-      // The next pass reports an error.
+      // A failure to save is ignored here, because the next pass saves again and reports the error.
       await Promise.allSettled([files.saveAttempts([{ host, attempt }]), files.saveLimits(limits)])
     }
     try {
-      // Without this file, an agent that crashes could order again and again.
+      // Save the attempt before ordering, so that an agent that keeps crashing doesn't place a new
+      // order after every restart.
       await files.saveAttempts([{ host, attempt }]).catch((cause: unknown) => {
         throw new OrderError('acme-disk', messageOf(cause), { cause })
       })
@@ -639,8 +690,8 @@ export class Certificates {
       for (const bucket of ['domain', 'name'] as const) limits.spend(bucket, applicant, clock.wallMs())
       log.info({ host, until: new Date(certificate.endsAtMs).toISOString() }, 'got a certificate')
     } catch (failure) {
-      if (signal.aborted) return // the next agent, or another balancer, continues the order
-      // `acme-client` throws errors of its own for responses that it does not expect.
+      if (signal.aborted) return // the next agent or another load balancer resumes the order
+      // `acme-client` throws its own error types for unexpected responses.
       const error =
         failure instanceof OrderError
           ? failure
@@ -657,7 +708,8 @@ export class Certificates {
   }
 
   #mayOrder(state: HostState): boolean {
-    // With two orders at a time, the balancers would not count each other's orders in their `Limits`.
+    // Only one load balancer orders at a time, because concurrent orders wouldn't be counted in each
+    // other's `Limits`.
     const isOtherOrdering = [...this.#others.values()].some(({ ordering }) =>
       this.#states.has(ordering ?? ''),
     )
@@ -669,6 +721,10 @@ export class Certificates {
     return this.#limits.waitOf(this.#applicantOf(state), this.#deps.clock.wallMs()) === undefined
   }
 
+  /**
+   * Returns true if the domain needs a new certificate, and the delay after its last order attempt has
+   * passed.
+   */
   #isPauseOver(state: HostState): boolean {
     const { clock, node } = this.#deps
     return state.isDue(clock.wallMs()) && state.nextOrderMs(node) <= clock.wallMs()
@@ -680,11 +736,11 @@ export class Certificates {
   }
 
   /**
-   * Returns the pause before the next pass: half the time since the last change, from 1 s to 30 s. The
-   * pause is shorter if an order is due sooner. A jitter of ±0.5 s separates the passes of two
-   * balancers.
-   * @param lastPassAtMs the wall clock time at which the last pass began. An order may have become due
-   * during that pass
+   * Returns the delay before the next pass, which is half the time since the last change, clamped to
+   * between 1 and 30 seconds. The delay is shorter if an order is due sooner. A jitter of ±0.5 seconds
+   * keeps the passes of different load balancers apart.
+   * @param lastPassAtMs The wall clock time at which the last pass began. It is needed because an order
+   *   may have become due during that pass.
    */
   #passIntervalMs(lastPassAtMs: number): number {
     const { clock, random, node } = this.#deps

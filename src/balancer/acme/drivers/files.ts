@@ -14,15 +14,24 @@ import type { HostState } from '../host-state.ts'
 import { leafOf, readCertificate } from '../certificate.ts'
 import { type Limits, limitsSchema, type SavedLimits } from '../limits.ts'
 
-/** The queue of all writes in this process, so that an empty first file replaces no newer one. */
+/**
+ * Serializes all writes in this process, so that the empty files that `makeFirstFiles` creates can't
+ * overwrite newer ones.
+ */
 const writes = new JobQueue()
 /** Matches a secret of at least 16 bytes in Base64. */
 const SECRET = /^[A-Za-z0-9+/]{22,}=*$/
-/** The files that are read or written at one time. On a busy host, 1,000 in a row would take minutes. */
+/**
+ * The number of files that are read or written concurrently. On a busy host, processing 1,000 files one
+ * after another would take minutes.
+ */
 const BATCH_SIZE = 50
 const FILE_BYTES_MAX = 4 * 2 ** 20
 
-/** The text of the account's map, and of each certificate by its path. */
+/**
+ * The file contents that HAProxy needs: the account's map file, and each certificate's PEM file by its
+ * path.
+ */
 export interface HaproxyTexts {
   readonly accountMap: string
   readonly pems: ReadonlyMap<string, string>
@@ -36,7 +45,10 @@ interface SavedFile {
 /** The files in `<state_dir>/certificates`. Only the agent's user can read them. */
 export class CertificateFiles {
   readonly #directory: string
-  /** The last saved text of each file. Without it, each pass would read 1,000 files for 500 names. */
+  /**
+   * The last saved contents of each file. Without this cache, every pass would read 1,000 files for 500
+   * domains.
+   */
   readonly #saved = new Map<string, SavedFile>()
 
   constructor(stateDir: string) {
@@ -48,12 +60,12 @@ export class CertificateFiles {
     return join(this.#directory, 'account.map')
   }
 
-  /** The path of the self-signed certificate for names that have no other one. */
+  /** The path of the self-signed certificate that is served for domains that have no certificate. */
   get placeholder(): string {
     return join(this.#directory, 'placeholder.pem')
   }
 
-  /** The path of HAProxy's `crt-list`. It names the file of each certificate. */
+  /** The path of HAProxy's `crt-list`, which lists the file of each certificate. */
   get list(): string {
     return join(this.#directory, 'ordered.list')
   }
@@ -64,13 +76,14 @@ export class CertificateFiles {
   }
 
   /**
-   * Makes the files that HAProxy's configuration names, if they are missing or damaged.
-   * @throws the system's error
+   * Creates the files that HAProxy's configuration refers to, if they are missing or damaged.
+   * @throws The operating system's error.
    */
   async makeFirstFiles(log: Log): Promise<void> {
     await writes.run(async () => {
       await putAsideUnless(async path => (await stat(path)).isDirectory(), this.#directory, log)
-      // Everybody could work out the account of an empty secret.
+      // Move an empty or malformed secret aside, because anyone could derive the account key from an
+      // empty secret.
       await readGood(this.#secretPath, text => SECRET.exec(text) ?? undefined, log)
       for (const path of [this.accountMap, this.list])
         if ((await readGood(path, text => text, log)) === undefined) await this.#replace(path, '')
@@ -80,7 +93,11 @@ export class CertificateFiles {
     })
   }
 
-  /** Reads what is saved about hosts. A damaged file counts as missing. @throws the system's error */
+  /**
+   * Reads the saved certificate and last order attempt for each host name. A damaged file is treated as
+   * missing.
+   * @throws The operating system's error.
+   */
   read(hosts: readonly string[], log: Log) {
     return inBatches(hosts, async host => {
       const [pemPath, attemptPath] = [this.pemPath(host), this.#attemptPath(host)]
@@ -91,12 +108,15 @@ export class CertificateFiles {
     })
   }
 
-  /** @throws the system's error */
+  /**
+   * Reads the saved rate limit state. Returns undefined if the file is missing or damaged.
+   * @throws The operating system's error.
+   */
   readLimits(log: Log): Promise<SavedLimits | undefined> {
     return readGood(this.#limitsPath, jsonOf(limitsSchema), log)
   }
 
-  /** Returns the texts that HAProxy needs. */
+  /** Returns the contents of the account map and certificate files that HAProxy needs. */
   textsFor(thumbprint: string, states: readonly HostState[]): HaproxyTexts {
     const pems = states.flatMap(({ host, certificate }) =>
       certificate ? [[this.pemPath(host), certificate.pem] as const] : [],
@@ -104,15 +124,19 @@ export class CertificateFiles {
     return { accountMap: `thumbprint ${thumbprint}\n`, pems: new Map(pems) }
   }
 
-  /** Writes the list last, because HAProxy does not start if one of its files is missing. @throws the system's error */
+  /**
+   * Saves the account map, the certificates and the `crt-list`. The list is written last, because
+   * HAProxy doesn't start if a listed file is missing.
+   * @throws The operating system's error.
+   */
   async saveTexts({ accountMap, pems }: HaproxyTexts): Promise<void> {
     await this.#write([[this.accountMap, accountMap], ...pems])
     await this.#write([[this.list, [...pems.keys()].map(path => `${path}\n`).join('')]])
   }
 
   /**
-   * Saves the last order attempt of each host name. If `attempt` is undefined, deletes the file.
-   * @throws the system's error
+   * Saves the last order attempt for each host name, or deletes the file if `attempt` is undefined.
+   * @throws The operating system's error.
    */
   saveAttempts(states: readonly Pick<HostState, 'host' | 'attempt'>[]): Promise<void> {
     return this.#write(
@@ -120,24 +144,36 @@ export class CertificateFiles {
     )
   }
 
-  /** @throws the system's error */
+  /**
+   * Saves the rate limit state.
+   * @throws The operating system's error.
+   */
   saveLimits(limits: Limits): Promise<void> {
     return this.#write([[this.#limitsPath, JSON.stringify(limits)]])
   }
 
-  /** Finds the files that somebody else has changed or deleted, so that the next save repairs them. */
+  /**
+   * Removes files that another process changed or deleted from the cache, so that the next save repairs
+   * them.
+   */
   async findChanged(): Promise<void> {
     const check = async ([path, { stamp }]: [string, SavedFile]) =>
       stamp === (await stampOf(path)) || this.#saved.delete(path)
     await Promise.all([...this.#saved].map(check))
   }
 
-  /** Returns the secret of the account that has ordered the certificates. @throws the system's error */
+  /**
+   * Returns the secret of the account that ordered the certificates, or undefined if none is saved.
+   * @throws The operating system's error.
+   */
   readSecret(): Promise<string | undefined> {
     return readText(this.#secretPath)
   }
 
-  /** @throws the system's error */
+  /**
+   * Saves the secret from which the account is derived.
+   * @throws The operating system's error.
+   */
   saveSecret(secret: string): Promise<void> {
     return this.#write([[this.#secretPath, secret]])
   }
@@ -154,7 +190,10 @@ export class CertificateFiles {
     return this.#path(host, 'order.json')
   }
 
-  /** Writes the files that differ, and deletes those without a text. @throws the system's error */
+  /**
+   * Writes the files whose contents changed, and deletes the files whose `text` is undefined.
+   * @throws The operating system's error.
+   */
   #write(files: readonly (readonly [path: string, text: string | undefined])[]): Promise<void> {
     return writes.run(async () => {
       const changed = files.filter(
@@ -179,7 +218,10 @@ export class CertificateFiles {
   }
 }
 
-/** @throws the first error, when the rest of its batch has ended */
+/**
+ * Runs `work` on all items, `BATCH_SIZE` at a time, and returns the results in order.
+ * @throws The first error, once the rest of its batch has finished.
+ */
 async function inBatches<T, Result>(items: readonly T[], work: (item: T) => Promise<Result>) {
   const results: Result[] = []
   for (let start = 0; start < items.length; start += BATCH_SIZE) {
@@ -190,7 +232,10 @@ async function inBatches<T, Result>(items: readonly T[], work: (item: T) => Prom
   return results
 }
 
-/** Returns a text that changes with each write of a file. Empty if there is no file. */
+/**
+ * Returns a string that changes whenever the file is written, or an empty string if the file doesn't
+ * exist.
+ */
 function stampOf(path: string): Promise<string> {
   return lstat(path).then(
     ({ ino, size, ctimeMs }) => `${ino} ${size} ${ctimeMs}`,
@@ -199,8 +244,9 @@ function stampOf(path: string): Promise<string> {
 }
 
 /**
- * Reads and parses a file. Puts it aside if `parse` returns undefined, or if it is no file.
- * @throws the errors of `readText`
+ * Reads and parses a file. If `parse` returns undefined or the path is not a regular file, renames it
+ * to `PATH.damaged` and returns undefined.
+ * @throws The errors that `readText` throws.
  */
 async function readGood<T>(path: string, parse: (text: string) => T | undefined, log: Log) {
   const text = await readText(path)
@@ -219,7 +265,10 @@ function jsonOf<T>(schema: z.ZodType<T>): (text: string) => T | undefined {
   }
 }
 
-/** Renames `path` to `PATH.damaged` if it exists and fails `isGood`. Never throws: the next write reports an error. */
+/**
+ * Renames `path` to `PATH.damaged` if it exists and `isGood` rejects it. Never throws, because the next
+ * write will report any problem.
+ */
 async function putAsideUnless(isGood: (path: string) => Promise<boolean>, path: string, log?: Log) {
   try {
     await lstat(path)
@@ -233,14 +282,14 @@ async function putAsideUnless(isGood: (path: string) => Promise<boolean>, path: 
 
 /**
  * Reads a file as text.
- * @returns undefined if the file is missing or too long
- * @throws other system errors, so that a good file is not replaced after a temporary read error
+ * @returns Undefined if the file is missing, too large, or not a regular file.
+ * @throws Any other system error, so that a good file is not replaced after a temporary read error.
  */
 async function readText(path: string): Promise<string | undefined> {
   try {
     return await readRegularFile(path, FILE_BYTES_MAX)
   } catch (failure) {
-    const isTooLongOrNoFile = !('code' in (failure as Error)) // only errors of the system have a code
+    const isTooLongOrNoFile = !('code' in (failure as Error)) // only system errors have a code
     if (['ENOENT', 'ELOOP', 'ENXIO'].some(code => hasCode(failure, code)) || isTooLongOrNoFile)
       return undefined
     throw failure

@@ -1,4 +1,7 @@
-/** One order at the authority (RFC 8555, section 7.4). Loaded only when an order is due. */
+/**
+ * Places one certificate order with the certificate authority (RFC 8555, section 7.4). This file is
+ * only loaded when an order is due.
+ */
 import { Agent } from 'node:https'
 import acme, { type Authorization, type Order } from 'acme-client'
 import { backoffMs, type Clock, messageOf, readRegularFile, sleep } from '../../../base/tools/index.ts'
@@ -20,41 +23,50 @@ export interface OrderRequest {
   readonly formerAccount?: AcmeAccount | undefined
   /** The certificate that is to be replaced. */
   readonly replaces: Certificate | undefined
-  /** The order of an earlier attempt. It is continued if that is possible. */
+  /** The order from an earlier attempt, which is resumed if possible. */
   readonly earlier: OrderAttempt['order']
-  /** Is called with a new order as soon as the authority has created it. */
+  /** Called as soon as the certificate authority has created a new order. */
   readonly onOrder: (order: NonNullable<OrderAttempt['order']>) => Promise<void>
 }
 
 export interface OrderDeps {
   readonly clock: Clock
-  /** Runs `acme.dns_hook`. Never rejects. @returns the problem, if the command fails */
+  /**
+   * Runs `acme.dns_hook`. Never rejects.
+   * @returns A description of the problem if the command fails, or undefined if it succeeds.
+   */
   readonly runCommand: (command: string, signal: AbortSignal) => Promise<string | undefined>
 }
 
 const RESPONSE_MS_MAX = 30_000
 const RESPONSE_BYTES_MAX = 2 ** 20
-/** The maximum wait for the authority to check a challenge, or to sign. */
+/**
+ * The longest time to wait for the certificate authority to validate a challenge or to issue the
+ * certificate.
+ */
 const STATUS_MS_MAX = 120_000
 /**
- * The limit of HTTP requests for one order. An order needs about 20 requests, and 60 more for each wait
- * that lasts the full `STATUS_MS_MAX`.
+ * The maximum number of HTTP requests for one order. An order needs about 20 requests, and 60 more for
+ * each wait that lasts the full `STATUS_MS_MAX`.
  */
 const REQUESTS_MAX = 250
-/** The pause after a rate limit, if the authority names none. */
+/**
+ * How long to pause after hitting a rate limit, if the certificate authority doesn't specify a time.
+ */
 const RATE_LIMIT_PAUSE_MS = 3_600_000
 /** A renewal may be early by this fraction of the certificate's lifetime, because no clock is exact. */
 const CLOCK_TOLERANCE_SHARE = 1 / 20
 /**
- * The limit of authorizations that `withdrawAuthorizations` deactivates. An account seldom has more than
- * one valid authorization for a name.
+ * The maximum number of authorizations that `withdrawAuthorizations` deactivates. An account rarely has
+ * more than one valid authorization for a domain.
  */
 const AUTHORIZATIONS_MAX = 5
 const POLL_BACKOFF = { minMs: 250, maxMs: 5_000 }
 
 /**
- * Gets a certificate. Only one order can run in a process, because `acme-client` has one HTTP client.
- * @throws OrderError, or an error of `acme-client` for a response that it does not expect
+ * Orders a certificate from the certificate authority. A process can only run one order at a time,
+ * because `acme-client` uses a single global HTTP client.
+ * @throws OrderError, or an `acme-client` error for an unexpected response.
  */
 export async function orderCertificate(
   request: OrderRequest,
@@ -71,9 +83,9 @@ export async function orderCertificate(
 
 /**
  * Deactivates the account's valid authorizations for `host` (RFC 8555, section 7.5.2). Otherwise the
- * account could get certificates for weeks without a new challenge. Creates an order to find each
- * authorization, because nothing else shows which one the authority would use. The account itself stays
- * active, because an operator may go back to its key.
+ * account could get certificates for weeks without a new challenge. Each authorization is found by
+ * creating an order, because there is no other way to see which one the certificate authority would
+ * use. The account itself stays active, because an operator may return to the old balancer key.
  */
 async function withdrawAuthorizations(client: acme.Client, host: string): Promise<void> {
   await client.createAccount({ onlyReturnExisting: true })
@@ -106,7 +118,8 @@ class Ordering {
   async run(): Promise<Certificate> {
     const { host, settings } = this.#request
     await this.#logIn().catch((failure: unknown) => {
-      if (failure instanceof OrderError) failure.scope = 'all' // the authority has not seen the name yet
+      // The domain wasn't sent yet, so the failure applies to all domains.
+      if (failure instanceof OrderError) failure.scope = 'all'
       throw failure
     })
     this.#checkClock()
@@ -131,7 +144,8 @@ class Ordering {
   async #logIn(): Promise<void> {
     const { email } = this.#request.settings
     const contact = email === undefined ? {} : { contact: [`mailto:${email}`] }
-    // For an account that exists, `acme-client` would send the agreement as an update. Pebble refuses that.
+    // Look for an existing account first. For an existing account, `acme-client` would send
+    // `termsOfServiceAgreed` as an update, which Pebble (the ACME test server) refuses.
     const account = await unlessRefused(
       this.#client.createAccount({ onlyReturnExisting: true, ...contact }),
     )
@@ -140,8 +154,9 @@ class Ordering {
   }
 
   /**
-   * Throws if this host's clock is wrong: by the authority's clock, the renewal is not due yet. Without
-   * this check, each new certificate would seem to be due for renewal at once.
+   * Throws if the renewal isn't due yet according to the certificate authority's clock, which means
+   * that this host's clock is wrong. Without this check, every new certificate would immediately appear
+   * to be due for renewal.
    */
   #checkClock(): void {
     const { replaces, settings } = this.#request
@@ -154,7 +169,8 @@ class Ordering {
   async #earlierOrder(): Promise<{ order: Order; key: string } | undefined> {
     const { earlier } = this.#request
     if (earlier === undefined) return undefined
-    // The authority may have forgotten the order, or a new key may have changed the account.
+    // The lookup can be refused if the certificate authority has forgotten the order, or if a new
+    // balancer key changed the account.
     const order = await unlessRefused(this.#client.getOrder({ url: earlier.url } as Order))
     return order === undefined || order.status === 'invalid' ? undefined : { order, key: earlier.key }
   }
@@ -167,7 +183,10 @@ class Ordering {
     return { order, key }
   }
 
-  /** Proves that the host name belongs to this cluster. HAProxy answers HTTP-01 without the agent. */
+  /**
+   * Completes a challenge to prove that this cluster controls the host name. HAProxy responds to
+   * HTTP-01 challenges without involving the agent.
+   */
   async #authorize(order: Order, { status, url, challenges }: Authorization): Promise<void> {
     if (status === 'valid') return
     const type = this.#request.host.startsWith('*.') ? 'dns-01' : 'http-01'
@@ -189,14 +208,14 @@ class Ordering {
         detailOf(error) ?? `the authorization is ${checked.status}`,
       )
     } finally {
-      // A record that stays does no harm.
+      // Ignore a failed cleanup, because a leftover TXT record does no harm.
       if (type === 'dns-01') await this.#runHook('cleanup', response).catch(() => undefined)
     }
   }
 
   /**
    * Runs `acme.dns_hook` to add or remove the TXT record of a DNS-01 challenge. The arguments are the
-   * same as for lego's provider `exec`, so scripts for lego and Traefik work.
+   * same as for lego's `exec` provider, so that scripts written for lego and Traefik work.
    */
   async #runHook(action: 'present' | 'cleanup', value: string): Promise<void> {
     const { host, settings } = this.#request
@@ -234,8 +253,8 @@ class Ordering {
 }
 
 /**
- * Awaits a request to the authority, and returns undefined if the authority refuses it.
- * @throws all other errors, also a refusal because of a rate limit
+ * Awaits a request to the certificate authority, and returns undefined if the authority refuses it.
+ * @throws Any other error, including a refusal because of a rate limit.
  */
 function unlessRefused<T>(asking: Promise<T>): Promise<T | undefined> {
   return asking.catch((failure: unknown) => {
@@ -252,14 +271,15 @@ function readCa(path: string): Promise<string> {
 }
 
 /**
- * Limits the time, size and number of the HTTP requests of `acme-client`, and turns their errors into an
- * `OrderError`.
- * @returns a function that returns the `Date` header of the authority's last response, in ms since 1970
+ * Limits the duration, size and number of the HTTP requests that `acme-client` makes, and converts
+ * their errors to `OrderError`.
+ * @returns A function that returns the time in the `Date` header of the certificate authority's last
+ *   response, in milliseconds since the Unix epoch.
  */
 function limitHttp(ca: string | undefined, clock: Clock, signal: AbortSignal) {
   const { interceptors } = acme.axios
-  // Removes the interceptors of the last order, and those of the library. These would retry requests, after
-  // pauses of any length that nothing can end.
+  // Remove the previous order's interceptors, and also the library's built-in ones, which would retry
+  // requests after delays that are unbounded and can't be aborted.
   interceptors.request.clear()
   interceptors.response.clear()
   const limits = {
@@ -270,10 +290,11 @@ function limitHttp(ca: string | undefined, clock: Clock, signal: AbortSignal) {
   let authorityMs = clock.wallMs()
   let requests = 0
   interceptors.request.use(config => {
-    // If a response lacks the account's URL, the library would ask for ever.
+    // If a response lacks the account's URL, the library would keep requesting it forever.
     if (++requests > REQUESTS_MAX)
       throw new OrderError('acme-bad-response', 'the order is not making progress')
-    // The option `timeout` does not end a response that comes byte by byte.
+    // Use an abort signal as well, because the `timeout` option doesn't stop a response that trickles
+    // in byte by byte.
     const timeout = AbortSignal.timeout(RESPONSE_MS_MAX)
     return Object.assign(config, limits, {
       timeout: RESPONSE_MS_MAX,
@@ -285,7 +306,8 @@ function limitHttp(ca: string | undefined, clock: Clock, signal: AbortSignal) {
       authorityMs = Date.parse(String(response.headers['date'])) || clock.wallMs()
       const { status, data, headers } = response
       const isBadNonce = typeOf(data) === 'urn:ietf:params:acme:error:badNonce'
-      if (status < 300 || isBadNonce) return response // the library retries that request at once
+      // The library immediately retries a request with a bad nonce.
+      if (status < 300 || isBadNonce) return response
       const code = status < 500 ? 'acme-refused' : 'acme-unreachable'
       const pauseMs =
         retryAfterMs(headers['retry-after'], authorityMs) ??
@@ -306,13 +328,20 @@ function limitHttp(ca: string | undefined, clock: Clock, signal: AbortSignal) {
   return () => authorityMs
 }
 
-/** Tells which limit is reached. Let's Encrypt names it only in a link to its documentation. */
+/**
+ * Determines from an error message which rate limit was reached. Let's Encrypt only identifies the
+ * limit through a link to its documentation.
+ */
 function scopeOf(detail: string): PauseScope | undefined {
   if (detail.includes('#new-orders-per-account')) return 'orders'
   return detail.includes('#new-certificates-per-registered-domain') ? 'domain' : undefined
 }
 
-/** Reads the header `Retry-After`: seconds, or a date (RFC 9110, section 10.2.3). */
+/**
+ * Parses a `Retry-After` header, which is either a number of seconds or a date (RFC 9110, section
+ * 10.2.3).
+ * @returns The delay in milliseconds, or undefined if the header is invalid or not in the future.
+ */
 function retryAfterMs(header: unknown, nowMs: number): number | undefined {
   const text = String(header)
   const ms = /^\d{1,10}$/.test(text) ? Number(text) * 1000 : Date.parse(text) - nowMs
@@ -323,7 +352,7 @@ function typeOf(problem: unknown): unknown {
   return (problem as { type?: unknown } | null | undefined)?.type
 }
 
-/** Reads the text of a problem document (RFC 7807). */
+/** Returns the `detail` field of a problem document (RFC 7807). */
 function detailOf(problem: unknown): string | undefined {
   const { detail } = (problem ?? {}) as { detail?: unknown }
   return typeof detail === 'string' ? detail : undefined

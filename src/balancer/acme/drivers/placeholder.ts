@@ -4,8 +4,9 @@ import { X509CertificateGenerator } from '@peculiar/x509'
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' }
 
 /**
- * Makes a self-signed certificate with its key. HAProxy needs one to start, and shows it for all names that
- * have no other. It has no host name, so it hides no certificate.
+ * Creates a self-signed certificate and its private key, in PEM format. HAProxy needs a certificate in
+ * order to start, and serves this one for every domain that has no certificate. It contains no host
+ * name, so it never takes precedence over a real certificate.
  */
 export async function makePlaceholder(): Promise<string> {
   const keys = await crypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify'])

@@ -7,10 +7,11 @@ const ADDRESSES_MAX = 16
 const TOKEN = 'muster-self-check'
 
 /**
- * Tests the HTTP-01 challenge as the authority will: requests a test challenge from port 80 of each
- * address of `host`. Never throws.
- * @returns no problem if at least one address answers correctly, and no address answers wrongly.
- * Addresses that do not answer are ignored in that case, because one balancer may be down
+ * Tests the HTTP-01 challenge the way the certificate authority will, by requesting a test challenge
+ * from port 80 on each of the addresses of `host`. Never throws.
+ * @returns A result without a problem if at least one address responds correctly and none responds
+ *   incorrectly. Addresses that don't respond are then ignored, because one of the load balancers may
+ *   be down.
  */
 export async function selfCheck(
   host: string,
@@ -39,9 +40,10 @@ export async function selfCheck(
 }
 
 /**
- * Resolves the host name with direct DNS queries, as the authority does. `dns.lookup` is not used: it
- * also reads /etc/hosts, and unanswered lookups would block its threads for all other names.
- * @throws the resolver's error
+ * Resolves the host name with direct DNS queries, as the certificate authority does. This avoids
+ * `dns.lookup`, which also reads /etc/hosts, and whose shared threads would be blocked for all other
+ * lookups while a query goes unanswered.
+ * @throws The resolver's error.
  */
 async function addressesOf(
   host: string,

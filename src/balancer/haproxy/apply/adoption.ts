@@ -16,22 +16,32 @@ interface AdoptionContext {
   readonly nowMs: number
 }
 
-/** The state that this node's former agent has left behind. */
+/** The state that the previous agent on this node left behind. */
 export interface FormerState {
-  /** The text of HAProxy's file. A comment at the end of each server line has the member's name. */
+  /**
+   * The contents of HAProxy's configuration file. A comment at the end of each `server` line contains
+   * the member's name.
+   */
   readonly text: string
-  /** The loaded configuration. If that is unknown, the configuration in the file. */
+  /**
+   * The configuration that HAProxy has loaded or, if that is unknown, the configuration in the file.
+   */
   readonly loaded: Structure
-  /** The servers of a running HAProxy, by `backend/server`. Undefined if no HAProxy runs. */
+  /**
+   * The servers of the running HAProxy, keyed by `backend/server`. Undefined if HAProxy isn't running.
+   */
   readonly servers: ReadonlyMap<string, ObservedServer> | undefined
   /**
-   * The former agent's saved servers, not validated yet. An agent saves its servers only if it uses a
-   * user's template.
+   * The servers that the previous agent saved, not yet validated. An agent only saves its servers if it
+   * uses a custom template.
    */
   readonly savedServers: readonly unknown[] | undefined
 }
 
-/** Adds to the server table the servers that a former agent has left in HAProxy or in its file. */
+/**
+ * Adds the servers that the previous agent left in HAProxy, or in its configuration file, to the server
+ * table.
+ */
 export function adoptServers(
   context: AdoptionContext,
   { text, loaded, servers, savedServers = [] }: FormerState,
@@ -45,9 +55,9 @@ export function adoptServers(
 }
 
 /**
- * Adds one server of a former agent to the server table, and records its slot.
- * @param key `backend/server`
- * @param observed undefined if HAProxy does not run
+ * Adds one of the previous agent's servers to the server table, and records its slot.
+ * @param key The server's name, as `backend/server`.
+ * @param observed Undefined if HAProxy isn't running.
  */
 function adoptServer(
   { table, layout, nowMs }: AdoptionContext,
@@ -60,25 +70,29 @@ function adoptServer(
   const tracksAnotherServer = line?.track !== undefined
   const isUsersOwn = member?.startsWith(EXTRA) === true
   if (!layout.hasPool(pool) || tracksAnotherServer || isUsersOwn) return
-  layout.adoptSlot(pool, server, undefined) // as a free slot, until a server is found in it
+  layout.adoptSlot(pool, server, undefined) // record the slot as free until a server is found in it
   const { ip, port } = observed ?? line ?? {}
   if (ip === undefined || port === undefined || port < 1) return
-  // A disabled line is a free slot, unless it names a member: that member's server was down.
+  // A disabled line is a free slot, unless it names a member, in which case that member's server was
+  // down.
   const isFreeLine =
     (layout.usesSlots || !layout.hasUserTemplate) && line?.disabled === true && member === undefined
   const isFree = observed === undefined ? isFreeLine : observed.admin === 'maint'
   const name = member ?? server
   if (isFree || !SERVER_NAME.test(name)) return
   const isDrained = observed?.admin === 'drain' || line?.weight === 0
-  const weight = isDrained ? 1 : (observed?.weight ?? line?.weight ?? 1) // a drain may have set 0
+  const weight = isDrained ? 1 : (observed?.weight ?? line?.weight ?? 1) // a drain may have set the weight to 0
   table.adopt({ pool, name, ip, port, weight }, nowMs)
   layout.adoptSlot(pool, server, formatAddress({ ip, port }))
 }
 
-/** Adds a saved server if the table does not have it, or has it only under its slot's name. */
+/**
+ * Adds a server that the previous agent saved, if the table doesn't have it or only knows it by its
+ * slot's name.
+ */
 function adoptSaved({ table, layout, nowMs }: AdoptionContext, saved: unknown): void {
   const { pool, name, ip, port, weight, targetState } = (saved ?? {}) as TemplateServer // validated below
-  if (targetState === 'maint') return // an untrusted peer may have its address
+  if (targetState === 'maint') return // an untrusted peer may have taken over the server's address
   const server = { pool, name, ip, port, weight }
   const areTexts = [pool, name, ip].every(value => typeof value === 'string')
   if (!areTexts || refusalOf({ ...server, host: name }) !== undefined || !layout.hasPool(pool)) return
@@ -87,8 +101,8 @@ function adoptSaved({ table, layout, nowMs }: AdoptionContext, saved: unknown): 
 }
 
 /**
- * Maps each `backend/server` in HAProxy's file to its member. The member's name is in a comment at the
- * end of the `server` line.
+ * Maps each `backend/server` in HAProxy's configuration file to its member's name, which is in a
+ * comment at the end of the `server` line.
  */
 function membersIn(text: string): Map<string, string> {
   const members = new Map<string, string>()

@@ -35,7 +35,7 @@ function receiptsOf(balancer: Balancer): Receipt[] {
   return receipts
 }
 
-/** Sends a command to HAProxy like somebody who does not use Muster. */
+/** Sends a command directly to HAProxy's socket, bypassing Muster. */
 function poke({ config }: Rig, line: string): Promise<string> {
   return new Promise((resolve, reject) => {
     let text = ''
@@ -298,7 +298,8 @@ test('servers that join during an update are not reported as somebody else’s c
   })
   for (let count = 1; count <= servers.length; count++) {
     balancer.setServers(servers.slice(0, count))
-    for (let turns = 0; turns < count; turns++) await new Promise(resolve => setImmediate(resolve)) // somewhere in a pass
+    // This varies where in a pass the next server joins.
+    for (let turns = 0; turns < count; turns++) await new Promise(resolve => setImmediate(resolve))
   }
   await until(
     () => balancer.status().pools[0]?.servers.filter(({ state }) => state === 'ready').length === 12,
@@ -315,7 +316,10 @@ test('a foreign change over the socket is undone and reported, but stays for a w
   balancer.setServers([a.server])
   await until(() => balancer.status().pools[0]?.servers[0]?.state === 'ready')
   await balancer.whenIdle()
-  /** But for the bit that only says that the file has it `disabled`. */
+  /**
+   * Returns the server's admin state, without the bit that only means that the server is `disabled` in
+   * the configuration file.
+   */
   const stateNow = async () =>
     Number((await poke(made, 'show servers state web')).split('\n')[2]?.split(' ')[6]) & ~4
   for (let times = 0; times < 3; times++) {
@@ -396,7 +400,7 @@ test('a drain takes effect even if somebody else has changed the weight of the s
   expect(await poke(made, 'get weight web/slot1')).toMatch(/^5 /)
   balancer.setServers([{ ...a.server, state: 'draining' }, b.server])
   await balancer.whenIdle()
-  expect(await adminNow()).toBe(8) // drain
+  expect(await adminNow()).toBe(8) // 8 is HAProxy's admin state for a drain.
   for (let i = 0; i < 4; i++) expect((await get(made.port)).body).toBe('127.0.21.3')
   expect(balancer.status().drifts.at(-1)?.outcome).toBe('restored')
   await poke(made, 'set server web/slot1 state ready')
@@ -489,7 +493,7 @@ test('a reload never sends requests to servers that are known to be dead, even i
     }
   })
   endings.push(async () => {
-    isOver = true // also if the test fails
+    isOver = true // Stop the clients even if the test fails.
     await Promise.all(asking)
   })
   for (let i = 0; i < 4; i++) await balancer.apply(config(20_000 + i), ORDER)
@@ -502,7 +506,8 @@ test('a reload never sends requests to servers that are known to be dead, even i
     await until(() => {
       if (performance.now() - askedAtMs > 3_000) {
         askedAtMs = performance.now()
-        process.kill(made.haproxyProcess.pid as number, 'SIGUSR2') // a master that is still starting does not hear it
+        // The signal is repeated because a master process that is still starting ignores it.
+        process.kill(made.haproxyProcess.pid as number, 'SIGUSR2')
       }
       balancer.wake()
       return balancer.status().haproxy.workerPid !== before
@@ -524,7 +529,7 @@ async function rigWith(made: Rig, template: string): Promise<Balancer> {
   return other.start()
 }
 
-/** A certificate with its key, signed by itself. */
+/** Creates a self-signed certificate, and returns it together with its key as PEM. */
 function certificate(directory: string, name: string): string {
   const [key, crt] = [join(directory, 'new.key'), join(directory, 'new.crt')]
   const wanted = [
@@ -571,7 +576,7 @@ test('the status lists old workers with their connections, and the oldest is end
       request({ host: '127.0.21.1', port: made.port, agent }, answered).on('error', reject).end()
     })
   for (let i = 0; i < 4; i++) {
-    await hold() // idle connections live on in the worker of their time
+    await hold() // An idle connection stays open in the worker that accepted it.
     await balancer.apply(
       { ...made.config, pools: poolsOf({ web: { timeouts: { server: `${20_000 + i}ms` } } }) },
       ORDER,
@@ -581,7 +586,7 @@ test('the status lists old workers with their connections, and the oldest is end
   await until(() => old().length === 2 && old().every(({ sessions }) => sessions >= 1))
   const endpoint = `127.0.21.2:${a.server.port}`
   const left = await requestCounter(socketPaths(made.config), systemClock)([endpoint])
-  expect(left.get(endpoint)?.sessions).toBe(0) // idle connections to clients are no work of a server's
+  expect(left.get(endpoint)?.sessions).toBe(0) // Idle client connections don't count as a server's sessions.
   for (const agent of kept) agent.destroy()
 })
 
@@ -665,7 +670,7 @@ test('a server that is taken out while a new configuration waits gets no traffic
   await balancer.whenIdle()
   const slot2 =
     (await poke(made, 'show servers state web')).split('\n').find(row => row.includes(' slot2 ')) ?? ''
-  expect(Number(slot2.split(' ')[6]) & 1).toBe(1) // in maintenance
+  expect(Number(slot2.split(' ')[6]) & 1).toBe(1) // Bit 1 means that the server is in maintenance.
   balancer.setServers([a.server, { ...b.server, ip: '127.0.194.4' }])
   await until(() => balancer.status().pools[0]?.servers.some(({ slot }) => slot !== 'slot1') === true)
   expect((await balancer.plan()).method).not.toBe('reload')
@@ -716,7 +721,7 @@ test.each(['adopt', 'restore'] as const)(
   },
 )
 
-/** Understands nothing, once. */
+/** Once `isDeaf` is set, the next batch of commands fails as if HAProxy had sent an unknown reply. */
 class DeafControl extends HaproxyControl {
   isDeaf = false
   override async send(commands: Parameters<HaproxyControl['send']>[0]): Promise<void> {
@@ -728,7 +733,7 @@ class DeafControl extends HaproxyControl {
   }
 }
 
-/** Calls `onRead` once, while HAProxy's file is read for a plan or a pass. */
+/** Calls `onRead` once, the next time that a plan or a pass reads HAProxy's configuration file. */
 class ReportingControl extends HaproxyControl {
   onRead: (() => void) | undefined
   override readFile(): Promise<string | undefined> {

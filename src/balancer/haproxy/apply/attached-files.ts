@@ -16,27 +16,35 @@ import type { Observation } from '../plan/change.ts'
 const CHECK_SPACING_MS = 10_000
 const NO_FILES: Attachments = new Map()
 
-/** Watches the files that HAProxy's configuration names: maps, ACLs and certificates. */
+/** Watches the files that HAProxy's configuration refers to: maps, ACLs and certificates. */
 export class AttachedFiles {
   readonly #control: HaproxyControl
   readonly #clock: Clock
-  /** The content of the files as HAProxy last loaded it: from the disk, or by runtime commands. */
+  /**
+   * The contents of the files as HAProxy last loaded them, either from disk or through runtime
+   * commands.
+   */
   #loaded: Attachments | undefined
-  /** The certificates that Muster has ordered. Undefined until they are needed, or `setOrdered` is called. */
+  /**
+   * The certificates that Muster ordered through ACME. Undefined until they are first needed or
+   * `setOrdered` is called.
+   */
   #ordered: Attachments | undefined
   readonly #orderedList: () => string | undefined
   #checkedWorkerPid: number | undefined
   #hasNoFiles = false
   #nextCheckMs = Number.NEGATIVE_INFINITY
 
-  /** @param orderedList returns the path of the `crt-list` with the ordered certificates */
+  /** @param orderedList Returns the path of the `crt-list` that contains the ACME certificates. */
   constructor(control: HaproxyControl, clock: Clock, orderedList: () => string | undefined) {
     this.#orderedList = orderedList
     this.#control = control
     this.#clock = clock
   }
 
-  /** The certificates in the files that HAProxy has loaded. Undefined until their files have been read. */
+  /**
+   * The certificates in the files that HAProxy has loaded. Undefined until their files have been read.
+   */
   get certificates(): { path: string; startsAtMs: number; endsAtMs: number }[] | undefined {
     if (this.#loaded === undefined) return this.#hasNoFiles ? [] : undefined
     return [...this.#loaded].flatMap(([path, file]) => {
@@ -46,9 +54,11 @@ export class AttachedFiles {
   }
 
   /**
-   * Returns the content of the files that `config` names, in two versions. `attachments` is what HAProxy
-   * has loaded now. `wantedAttachments` is what it should have. Both are empty unless a check is due.
-   * @param rereadsFiles true: read `wantedAttachments` from the disk. false: use the last loaded content
+   * Returns two versions of the contents of the files that `config` refers to: `attachments` is what
+   * HAProxy has loaded, and `wantedAttachments` is what it should have. Both are empty unless a check
+   * is due.
+   * @param rereadsFiles If true, `wantedAttachments` is read from disk. Otherwise the last loaded
+   *   contents are used.
    */
   async observe(
     config: Structure,
@@ -56,7 +66,8 @@ export class AttachedFiles {
   ): Promise<Pick<Observation, 'attachments' | 'wantedAttachments'>> {
     const nowMs = this.#clock.nowMs()
     const { workerPid } = this.#control
-    // A new worker has read the expired certificates from their files again.
+    // A new HAProxy worker reads the expired certificates from their files again, so it has lost their
+    // replacements.
     const hasLostReplacements = workerPid !== this.#checkedWorkerPid && this.#hasExpired(this.#loaded)
     this.#checkedWorkerPid = workerPid
     const isDue = rereadsFiles || hasLostReplacements || nowMs >= this.#nextCheckMs
@@ -72,7 +83,7 @@ export class AttachedFiles {
     const shown = await this.#control.attachments(
       [...wantedAttachments].map(([path, { kind }]) => ({ path, kind })),
     )
-    // HAProxy does not show files of the kind `other`, so their content comes from `loaded`.
+    // HAProxy can't report the contents of files of kind `other`, so take their contents from `loaded`.
     const hidden = [...loaded].filter(
       ([path, { kind }]) => kind === 'other' || wantedAttachments.get(path)?.kind === 'other',
     )
@@ -80,18 +91,21 @@ export class AttachedFiles {
   }
 
   /**
-   * Records that runtime commands have loaded these files into HAProxy. Pass the result of `observe`.
+   * Records that runtime commands have loaded these files into HAProxy. Pass the `wantedAttachments`
+   * that `observe` returned.
    */
   setLoaded(wantedAttachments: Attachments): void {
     if (wantedAttachments.size > 0) this.#loaded = wantedAttachments // empty if no check was due
   }
 
   /**
-   * Gives HAProxy new content for some files, by runtime commands. Does not read the disk, and does not
-   * check other files.
-   * @param texts maps a path to its new content. Paths that the configuration does not name are ignored
-   * @returns the commands that were sent. Undefined: the change needs a reload, and nothing was sent
-   * @throws RuntimeSocketError, UnknownReplyError
+   * Sends HAProxy new contents for some files through runtime commands, without reading the disk or
+   * checking other files.
+   * @param texts Maps each path to its new contents. Paths that the configuration doesn't refer to are
+   *   ignored.
+   * @returns The commands that were sent, or undefined if nothing was sent because the change needs a
+   *   reload.
+   * @throws RuntimeSocketError or UnknownReplyError.
    */
   async setTexts(texts: ReadonlyMap<string, string>): Promise<AttachmentCommand[] | undefined> {
     const control = this.#control
@@ -111,16 +125,18 @@ export class AttachedFiles {
   }
 
   /**
-   * Reads the files that `config` names, and records their content as loaded. Call it after a reload.
+   * Reads the files that `config` refers to, and records their contents as loaded. Call this after a
+   * reload.
    */
   async readLoaded(config: Structure): Promise<void> {
     this.#loaded = await readAttachments(references(config))
   }
 
   /**
-   * Records the certificates that Muster has ordered.
-   * @param pems the text of each certificate, by its path
-   * @returns those that HAProxy should have. An expired one is left out if it could hide a valid one of the user's
+   * Records the certificates that Muster ordered through ACME.
+   * @param pems The PEM contents of each certificate, by path.
+   * @returns The certificates that HAProxy should load. An expired certificate is omitted if it could
+   *   take precedence over a valid certificate that the user supplied.
    */
   setOrdered(pems: ReadonlyMap<string, string>): ReadonlyMap<string, string> {
     const known = this.#ordered
@@ -138,9 +154,11 @@ export class AttachedFiles {
   }
 
   /**
-   * Gives HAProxy a valid ordered certificate in place of each expired one of the user's. The files don't change.
-   * @returns the commands that were sent
-   * @throws RuntimeSocketError, UnknownReplyError. The next check by `observe` then finds the difference
+   * Replaces each expired user-supplied certificate in the running HAProxy with a valid ACME
+   * certificate, if there is one. The files on disk don't change.
+   * @returns The commands that were sent.
+   * @throws RuntimeSocketError or UnknownReplyError, in which case the next check by `observe` finds
+   *   the difference.
    */
   async replaceExpired(): Promise<AttachmentCommand[]> {
     const before = this.#loaded
@@ -157,7 +175,8 @@ export class AttachedFiles {
 
   async #withReplacements(files: Attachments): Promise<Attachments> {
     const list = this.#orderedList()
-    // Only a command can replace a certificate, because a reload reads the user's file again.
+    // A certificate can only be replaced through a runtime command with a payload, because a reload
+    // would read the user's file again.
     if (list === undefined || !this.#control.takesPayload || !this.#hasExpired(files)) return files
     this.#ordered ??= await readListedCertificates(list)
     return withReplacements(files, this.#ordered, this.#clock.wallMs())

@@ -16,7 +16,7 @@ import { until } from '../../../../test/harness/wait.ts'
 
 afterEach(endAll)
 
-/** Faults that can happen at one step. */
+/** The faults that can be injected at a step of an apply. */
 const BREAKS = [
   'killed before it',
   'killed during it',
@@ -26,7 +26,7 @@ const BREAKS = [
 ] as const
 type Break = (typeof BREAKS)[number]
 
-/** Counts the steps of an apply, and breaks one of them. */
+/** Records the steps of an apply, and injects a fault into one of them. */
 class BreakingControl extends HaproxyControl {
   kill: () => void = () => undefined
   steps: string[] = []
@@ -97,19 +97,19 @@ function endProcess(pid: number): void {
   try {
     process.kill(pid, 'SIGKILL')
   } catch {
-    // it is gone already
+    // The process has already exited.
   }
 }
 
 interface Change {
   readonly make: (world: World) => Promise<unknown>
-  /** How many servers are ready after it. */
+  /** The number of servers that are ready after the change. */
   readonly ready: number
-  /** The faults to try at each of its steps. */
+  /** The faults to inject at each step of the change. */
   readonly breaks: readonly Break[]
 }
 
-/** The second change takes the first one back. */
+/** The second change reverts the first. */
 type Changes = readonly [Change, Change]
 
 const SERVERS: Changes = [
@@ -137,7 +137,7 @@ const CONFIGURATION: Changes = [
 
 const ORDER = { actor: 'operator', causes: [] }
 const run = promisify(execFile)
-/** File texts that HAProxy has found valid. */
+/** The configuration texts that HAProxy has already validated. */
 const valid = new Set<string>()
 
 /** @throws if HAProxy does not accept the file */
@@ -157,7 +157,8 @@ function readyIn({ balancer }: World): number {
 }
 
 /**
- * Waits until so many servers are ready, HAProxy serves, and the balancer finds nothing more to do.
+ * Waits until `ready` servers are ready, HAProxy serves requests, and the load balancer has nothing
+ * left to change.
  */
 async function untilWhole(world: World, ready: number): Promise<void> {
   const { balancer, made } = world
@@ -166,7 +167,7 @@ async function untilWhole(world: World, ready: number): Promise<void> {
     const isPlain =
       readyIn(world) === ready && balancer.status().problem === undefined && (await isServing())
     if (isPlain && (await balancer.plan().catch(() => undefined))?.method === 'nothing') return true
-    await sleep(50) // a plan can start HAProxy to check the file
+    await sleep(50) // Poll slowly, because each plan may start HAProxy to check the file.
     return false
   })
 }
@@ -174,7 +175,8 @@ async function untilWhole(world: World, ready: number): Promise<void> {
 const CASES = [
   ['a server comes and goes', 'slots', SERVERS],
   ['a server comes and goes', 'named', SERVERS],
-  ['another configuration is applied', 'slots', CONFIGURATION], // in the same steps as with `named`
+  // The `named` template would go through the same steps.
+  ['another configuration is applied', 'slots', CONFIGURATION],
 ] as const
 
 for (const [title, template, changes] of CASES)
@@ -209,13 +211,19 @@ interface Fault {
   readonly how: Break
 }
 
-/** The steps at which a fault is tried. A read fails the same way before and during a kill. */
+/**
+ * Restricts some faults to the listed steps. A read fails in the same way whether HAProxy is killed
+ * before it or during it, so reads are only tested once.
+ */
 const STEPS: Readonly<Partial<Record<Break, readonly string[]>>> = {
   'killed during it': ['send', 'write', 'install', 'reload'],
   'disk full': ['check', 'write', 'install'],
 }
 
-/** Makes a change without a fault. @returns each fault that its steps can have */
+/**
+ * Makes a change without injecting a fault, to find out which steps it has.
+ * @returns every fault that can be injected into those steps
+ */
 async function faultsIn(here: World, { make, ready, breaks }: Change): Promise<Fault[]> {
   here.control.steps = []
   await make(here)

@@ -3,7 +3,10 @@ import { HIGH_MAXCONN } from '../config/config.ts'
 import { parseStructure } from '../file/config-structure.ts'
 import { ConnectionLimits, lateCheckCommands, type ServerTraffic } from './connection-limits.ts'
 
-/** A pool with one server. `second` lets a second of its traffic pass, and returns its limit in HAProxy. */
+/**
+ * Simulates a pool with one server. The returned function feeds in one second of traffic, and returns
+ * the server's current connection limit in HAProxy.
+ */
 function poolWith(
   { concurrency = 0, max_connections = null as number | null, line = 'timeout queue 30s' },
   limits = new ConnectionLimits(),

@@ -5,18 +5,18 @@ import type { PoolSettings } from '../config/schema.ts'
 import { nameIn, type Structure } from '../file/config-structure.ts'
 import type { RuntimeCommand } from '../runtime/commands.ts'
 
-/** The traffic of one address in all backends of its pool, since the last sample. */
+/** The traffic to one address in all backends of its pool, since the last sample. */
 export interface ServerTraffic extends Traffic {
   readonly pool: string
   /** `ip:port` */
   readonly address: string
   readonly retries: number
   readonly clientAborts: number
-  /** How often failed checks or connections have taken the server out. */
+  /** How many times failed health checks or connections took the server out of rotation. */
   readonly downs: number
   /**
    * The server's counters, with one entry for each HAProxy backend that contains the server. `open`
-   * counts all sessions. It includes `long` (tunnels and streams) and `uploads`, which do not wait for
+   * counts all sessions, including `long` (tunnels and streams) and `uploads`, which aren't waiting for
    * a response.
    */
   readonly backends: readonly {
@@ -30,15 +30,21 @@ export interface ServerTraffic extends Traffic {
   }[]
 }
 
-/** The traffic of a balancer in the last `spanMs`. Servers that are left out were idle. */
+/** A load balancer's traffic during the last `spanMs`. Servers that are not listed were idle. */
 export interface ConnectionSample {
   readonly spanMs: number
   readonly servers: readonly ServerTraffic[]
-  /** Maps each pool to the number of requests that now wait for a free server, and of all open ones. */
+  /**
+   * Maps each pool to the number of requests that are waiting for a free server (`queued`), and the
+   * total number of open requests (`open`).
+   */
   readonly pools: ReadonlyMap<string, { readonly queued: number; readonly open?: number }>
 }
 
-/** Counts a server's sessions that probably need no worker of the application, such as WebSockets. */
+/**
+ * Counts a server's sessions that probably don't occupy one of the application's workers, such as
+ * WebSockets.
+ */
 interface Unworked {
   readonly count: number
   /** How many more such sessions are expected before the next sample. */
@@ -49,43 +55,43 @@ interface Unworked {
 interface Overflow {
   readonly slots: number
   /**
-   * The server's rate of responses, per second, at the last raise of the limit. The next raise needs a
-   * higher rate.
+   * The server's responses per second when the limit was last raised. The limit is only raised again if
+   * the rate increases.
    */
   readonly bestRate: number
   readonly ageMs: number
-  /** The time for which the pool's queue has been empty. */
+  /** How long the pool's queue has been empty. */
   readonly calmMs: number
 }
 
 type LimitSettings = Pick<PoolSettings, 'mode' | 'max_connections'>
 
-/** The number of failed connections that takes a server out (`error-limit`). */
+/** The number of failed connections that takes a server out of rotation (HAProxy's `error-limit`). */
 const LATE_CONNECTIONS_MIN = 3
 /** The minimum number of client aborts in one sample that switches a pool's queue to LIFO. */
 const ABORTS_MIN = 3
-/** The limit of an `Overflow` is lifted when the pool's queue has been empty for this long. */
+/** A temporary limit (`Overflow`) is lifted once the pool's queue has been empty for this long. */
 const OVERFLOW_CALM_MS = 10_000
-/** The limit of an `Overflow` is lifted after this time at the latest, because it may be outdated. */
+/** A temporary limit (`Overflow`) is always lifted after this long, because it may be out of date. */
 const OVERFLOW_MS_MAX = 120_000
 
 /**
- * Sets each server's `maxconn` to the number of requests that the server can work on at once. Further
- * requests wait in HAProxy's queue. There a new server can take them, and they are dropped if their
- * visitor leaves.
+ * Sets each server's `maxconn` to the number of requests that the server can process at once.
+ * Additional requests wait in HAProxy's queue, where a new server can take them, and where they are
+ * dropped if the client disconnects.
  *
- * `maxconn` also counts sessions that need no worker, such as WebSockets. So their number is added to
- * the limit, each second. Each balancer uses the whole limit. If the limit were divided, one balancer
- * could not use the capacity that another balancer leaves idle.
+ * `maxconn` also counts sessions that don't need a worker, such as WebSockets, so their number is added
+ * to the limit every second. Each load balancer uses the whole limit, because if it were divided, one
+ * load balancer couldn't use the capacity that another leaves idle.
  *
- * A server without a configured limit gets a limit only when its listen backlog overflows. The kernel
- * then drops new connections. Without a limit, HAProxy would mark this server as down, and then the
+ * A server without a configured limit only gets one when its listen backlog overflows, which makes the
+ * kernel drop new connections. Without a limit, HAProxy would mark this server as down, followed by the
  * other servers.
  *
- * If the wait in the queue is longer than the visitors' patience, each visitor leaves just when his
- * request is served. The servers then work for nobody. Each abort also makes HAProxy send another
- * request to a server that is still busy. So such a queue serves the newest request first, until it is
- * empty. This is "adaptive LIFO" (Maurer, Fail at Scale, 2015).
+ * If requests wait in the queue for longer than users are willing to wait, each user gives up just as
+ * their request is being served, so the servers' work is wasted. Each abort also makes HAProxy send
+ * another request to a server that is still busy. Such a queue therefore serves the newest request
+ * first, until it is empty. This is "adaptive LIFO" (Maurer, Fail at Scale, 2015).
  */
 export class ConnectionLimits {
   /** Maps a pool to the `concurrency` of its service. */
@@ -95,11 +101,14 @@ export class ConnectionLimits {
   /** The sessions that need no worker, by `backend/server`. */
   #unworked = new Map<string, Unworked>()
   #overflows = new Map<string, Overflow>()
-  /** The limits that were sent to the worker with `#workerPid`. */
+  /** The limits that were sent to the HAProxy worker process identified by `#workerPid`. */
   readonly #sent = new Map<string, number>()
   #workerPid: number | undefined
 
-  /** Recalculates the limits from a sample of the traffic. @returns true if a limit may have changed */
+  /**
+   * Recalculates the limits from a sample of the traffic.
+   * @returns True if a limit may have changed.
+   */
   sample(
     { spanMs, servers, pools }: ConnectionSample,
     settings: Readonly<Record<string, LimitSettings>>,
@@ -114,14 +123,15 @@ export class ConnectionLimits {
       const queued = pools.get(pool)?.queued ?? 0
       for (const { backend, server, open, long, uploads, maxconn = HIGH_MAXCONN } of backends) {
         const key = `${backend}/${server}`
-        // A former agent may have left a limit.
+        // The previous agent may have left a limit in place.
         if (maxconn < HIGH_MAXCONN && !this.#sent.has(key)) this.#sent.set(key, maxconn)
         const overflow = overflowAfter(overflows.get(key), traffic, queued, spanMs)
         if (overflow !== undefined) this.#overflows.set(key, overflow)
         if (this.#slotsOf(key, settings[pool]) === undefined) continue
         const count = Math.min(open, long + uploads)
         const growth = Math.max(0, count - (unworked.get(key)?.count ?? 0))
-        // If no session has a worker, those that wait are probably like them.
+        // If sessions that need no worker use up the whole limit, the queued requests are probably of
+        // the same kind.
         const isBlocked = count >= (this.#sent.get(key) ?? Number.POSITIVE_INFINITY)
         this.#unworked.set(key, { count, expected: growth + (isBlocked ? queued : 0) })
       }
@@ -136,9 +146,9 @@ export class ConnectionLimits {
   }
 
   /**
-   * Returns the `maxconn` commands that HAProxy still needs, and records them as sent. Free slots get a
-   * limit, too. Otherwise a new server in such a slot would take the whole queue at once.
-   * @param loaded the configuration that HAProxy's worker has loaded
+   * Returns the `maxconn` commands that HAProxy still needs, and records them as sent. Free slots also
+   * get a limit, because a new server in such a slot would otherwise receive the whole queue at once.
+   * @param loaded The configuration that HAProxy's worker has loaded.
    */
   commands(
     workerPid: number | undefined,
@@ -161,18 +171,16 @@ export class ConnectionLimits {
     return commands
   }
 
-  /**
-   * Forgets which limits were sent, so that they are sent again. Call it if the commands have failed.
-   */
+  /** Forgets which limits were sent, so that they are sent again. Call this if the commands failed. */
   forgetSent(): void {
     this.#sent.clear()
   }
 
   /**
-   * Returns how many requests a server may work on at once.
-   * @param name a pool, or `backend/server`
-   * @returns undefined if Muster sets no limit, so the limit in HAProxy's file applies. Muster never
-   * sets a limit in mode tcp, where HAProxy sees only connections
+   * Returns how many requests a server may process at once.
+   * @param name A pool, or `backend/server`.
+   * @returns Undefined if Muster sets no limit, in which case the limit in HAProxy's configuration file
+   *   applies. Muster never sets a limit in TCP mode, where HAProxy only sees connections.
    */
   #slotsOf(name: string, settings: LimitSettings | undefined): number | undefined {
     if (settings?.mode !== 'http' || (settings.max_connections ?? 0) > HIGH_MAXCONN) return undefined
@@ -183,9 +191,9 @@ export class ConnectionLimits {
 }
 
 /**
- * Returns `health up` commands for servers whose last check has timed out, but that still answer
- * visitors. Such a server is only busy. A check needs a new connection, which can wait in a full listen
- * backlog for longer than any timeout. Meanwhile the server still serves its open connections.
+ * Returns `health up` commands for servers whose last health check timed out, but that still respond to
+ * clients. Such a server is only busy: a health check needs a new connection, which can wait in a full
+ * listen backlog for longer than any timeout, while the server keeps serving its open connections.
  */
 export function lateCheckCommands({ servers }: ConnectionSample): RuntimeCommand[] {
   return servers
@@ -196,8 +204,8 @@ export function lateCheckCommands({ servers }: ConnectionSample): RuntimeCommand
 
 /**
  * Lists the servers whose `maxconn` Muster sets, as `backend/server`. Skips backends in which the user
- * has set a `maxconn`. Also skips backends without `timeout queue`, because their queued requests would
- * already fail after `timeout connect`.
+ * set a `maxconn`. Also skips backends without `timeout queue`, because their queued requests would
+ * fail as soon as `timeout connect` expires.
  */
 export function serversToLimit(
   loaded: Structure,
@@ -221,11 +229,12 @@ export function serversToLimit(
 }
 
 /**
- * Returns a server's temporary connection limit after a sample. Undefined if the server needs none.
+ * Returns a server's temporary connection limit after a sample, or undefined if the server doesn't need
+ * one.
  *
- * A busy server gets this limit if it still answers, but failed connections have taken it out of
- * traffic. That is the sign of a full listen backlog. The first limit is only an estimate. So the limit
- * rises while requests wait in the queue, as long as each raise brings more responses.
+ * A busy server gets this limit if it still responds, but failed connections took it out of rotation,
+ * which indicates a full listen backlog. The first limit is only an estimate, so it is raised while
+ * requests are queued, as long as each increase produces more responses.
  */
 function overflowAfter(
   before: Overflow | undefined,
@@ -243,7 +252,8 @@ function overflowAfter(
   const [ageMs, calmMs] = [before.ageMs + spanMs, queued > 0 ? 0 : before.calmMs + spanMs]
   if (calmMs >= OVERFLOW_CALM_MS || ageMs >= OVERFLOW_MS_MAX) return undefined
   const rate = (responses * 1_000) / spanMs
-  // Without any response, long polls may hold all slots.
+  // Also raise the limit if there were no responses at all, because long-polling requests may be
+  // occupying all the slots.
   const mayRise = queued > 0 && (rate === 0 || rate > 1.1 * before.bestRate)
   const next = mayRise && { slots: Math.ceil(1.25 * before.slots), bestRate: rate }
   return { ...before, ...next, ageMs, calmMs }

@@ -39,7 +39,7 @@ import type { Layout } from '../plan/layout.ts'
 import { adoptServers, type FormerState } from './adoption.ts'
 import type { ConnectionSample } from './connection-limits.ts'
 
-/** The checks of a server have begun to fail or to pass. */
+/** A server's health checks started to fail or started to pass. */
 export interface CheckChange {
   readonly pool: string
   readonly server: string
@@ -58,41 +58,47 @@ type ObservedServers = Pick<Observation, 'servers' | 'loaded'>
 
 const DRAIN_TIMEOUT_MS = 30_000
 /**
- * Maximum number of removed servers to remember. They are remembered because HAProxy still has them if
- * it refuses the new file.
+ * The maximum number of removed servers to remember. They are remembered because HAProxy still has them
+ * if it rejects the new configuration file.
  */
 const REMOVED_MAX = 4_096
 
-/** Gives the `ServerTable` the input for its decisions: members, HAProxy's servers and probe results. */
+/**
+ * Feeds the `ServerTable` the input for its decisions: the members, HAProxy's servers, and the results
+ * of probes.
+ */
 export class Decisions {
   readonly table: ServerTable
   readonly detectionListeners: Listeners<DetectionChange>
   readonly checkListeners: Listeners<CheckChange>
   detections: readonly Detection[] = []
-  /** The keys of servers whose line in a user's template has `backup`. */
+  /** The keys of the servers that a custom template marks with HAProxy's `backup` keyword. */
   readonly backupKeys = new Set<string>()
-  /** Retries by pool, since this agent's start or HAProxy's last reload. */
+  /** The number of retries in each pool, since this agent started or HAProxy was last reloaded. */
   readonly retries = new Map<string, number>()
-  /** The time at which this node first joined the cluster, in ms of the clock. */
+  /** The clock time at which this node first joined the cluster, in milliseconds. */
   joinedAtMs: number | undefined
-  /** The pools that may have servers of two releases. */
+  /** The pools that are being deployed to, and may therefore have servers from two releases. */
   deployingPools: ReadonlySet<string> = new Set()
   readonly #deps: DecisionDeps
   readonly #prober: Prober
-  /** Probes silent and ejected servers for outlier detection, to see whether they still answer. */
+  /**
+   * Probes unresponsive and ejected servers for outlier detection, to find out whether they still
+   * respond.
+   */
   readonly #livenessProber: Prober
   /** Servers that no longer belong to a pool. HAProxy may still have them. */
   readonly #removed = new Map<string, Readonly<Server>>()
   /**
-   * Maps `backend/server` to the `ip:port`s that members announce. A server is listed only if the
-   * template has changed or omitted its port.
+   * Maps `backend/server` to the `ip:port` endpoints that members announce. A server is only listed if
+   * the template changed or omitted its port.
    */
   readonly #endpointsByServer = new Map<string, readonly string[]>()
   #layout: Layout
-  /** Something has happened that may change the last decision. */
+  /** True if something happened that may change the last decision. */
   #isStale = true
   #isStopped = false
-  /** HAProxy has servers in traffic, but it is unknown which of them belong to members. */
+  /** True if HAProxy has servers in rotation, but it is unknown which of them belong to members. */
   #areMembersUnknown = false
 
   constructor(layout: Layout, deps: DecisionDeps, wake: () => void) {
@@ -107,7 +113,8 @@ export class Decisions {
       timeoutMs: PROBE_TIMEOUT_MS,
       isNeeded: key => this.table.needsProbe(key),
       onResult: (key, { problem }) => {
-        if (!this.table.recordProbe(key, problem === undefined) || this.#isStale) return // if stale, a decision follows
+        // If already stale, a new decision is coming anyway.
+        if (!this.table.recordProbe(key, problem === undefined) || this.#isStale) return
         this.#isStale = true
         wake()
       },
@@ -135,13 +142,13 @@ export class Decisions {
     this.table.update(servers, members, this.#deps.clock.nowMs())
     this.#freeStaticServers(servers)
     this.#isStale = true
-    this.#updateProbes() // at once, not only with the next decision
+    this.#updateProbes() // probe now instead of waiting for the next decision
   }
 
   /**
-   * Marks static servers as removed when their member has left, so that HAProxy's checks decide about
-   * them again. A static server has a fixed line in the user's template. It stays drained while its
-   * member is stopping.
+   * Marks static servers as removed once their member has left, so that HAProxy's health checks control
+   * them again. A static server is one with a fixed line in the user's template. It stays drained while
+   * its member is stopping.
    */
   #freeStaticServers(servers: readonly WantedServer[]): void {
     const staticServers = this.#layout.staticServers()
@@ -157,7 +164,10 @@ export class Decisions {
     }
   }
 
-  /** Lets outlier detection judge the servers by their traffic. @returns true if that needs a new decision */
+  /**
+   * Passes a traffic sample to outlier detection.
+   * @returns True if the detected outliers changed, so that a new decision is needed.
+   */
   sample({ servers }: ConnectionSample, observed: Observation['servers'] | undefined): boolean {
     const { table } = this
     for (const { pool, retries } of servers)
@@ -183,7 +193,8 @@ export class Decisions {
   }
 
   /**
-   * The IP addresses of the leaving servers. The next decision needs their sessions from `show stat`.
+   * The IP addresses of the servers that are leaving. The next decision needs their session counts from
+   * HAProxy's `show stat`.
    */
   get needsStatistics(): ReadonlySet<string> {
     const isLeaving = ({ liveness, drainingSinceMs }: Server) =>
@@ -198,9 +209,9 @@ export class Decisions {
   }
 
   /**
-   * Updates the table from HAProxy's servers, and decides about the servers.
-   * @param pools default: all
-   * @returns undefined as long as it is unknown which servers belong to members
+   * Updates the server table from HAProxy's servers, and decides which servers should be in rotation.
+   * @param pools The pools to decide about. Defaults to all pools.
+   * @returns Undefined as long as it is unknown which servers belong to members.
    */
   decide(observed: ObservedServers, pools?: ReadonlySet<string>): Decided | undefined {
     this.#isStale = false
@@ -211,7 +222,8 @@ export class Decisions {
       )
       if (this.joinedAtMs === undefined && needsMembers) return undefined
       this.#areMembersUnknown = false
-      for (const server of this.table.all()) server.isProven ||= isServing(server) // needs no probe
+      // A server that is already serving needs no probe.
+      for (const server of this.table.all()) server.isProven ||= isServing(server)
     }
     return this.decideWithoutObserving(pools)
   }
@@ -236,30 +248,35 @@ export class Decisions {
     this.#layout.assignSlots(decided.servers)
     this.#reportDetections(this.#layout.inOwnPools(decided.servers), pools)
     this.#updateProbes()
-    return { ...decided, removed: [...this.#removed.values()] } // with those of earlier decisions
+    // Includes the servers that earlier decisions removed.
+    return { ...decided, removed: [...this.#removed.values()] }
   }
 
-  /** Call this when HAProxy no longer has the removed servers. */
+  /** Forgets the removed servers. Call this once HAProxy no longer has them. */
   forgetRemoved(): void {
     this.#removed.clear()
   }
 
   /**
-   * Returns the `ip:port`s that members announce for this server. They differ from HAProxy's address if
-   * the template has changed or omitted the port. Otherwise returns undefined.
-   * @param server such as `web/app-1`
+   * Returns the `ip:port` endpoints that members announce for a server, if the template changed or
+   * omitted the port so that HAProxy's address differs from them. Otherwise returns undefined.
+   * @param server The server's name in HAProxy, such as `web/app-1`.
    */
   endpointsOf(server: string): readonly string[] | undefined {
     return this.#endpointsByServer.get(server)
   }
 
+  /**
+   * Returns the reason why a server's last probe failed, or undefined if it passed or the server isn't
+   * being probed.
+   */
   probeProblemOf(key: string): string | undefined {
     return this.#prober.problemOf(key)
   }
 
   /**
-   * Takes over the servers of a former agent. If it is unknown which servers in HAProxy belong
-   * to members, nothing is changed until this node has joined the cluster.
+   * Adopts the previous agent's servers. If it is unknown which servers in HAProxy belong to members,
+   * nothing is changed until this node has joined the cluster.
    */
   takeOver(former: FormerState): void {
     const { loaded, servers, savedServers } = former
@@ -267,14 +284,16 @@ export class Decisions {
     if (servers === undefined) return
     const staticServers = this.#layout.staticServers()
     const isAnyServing = [...servers].some(
-      // Ignore the queue, the socket where requests wait for a server. It has no IP address.
+      // Ignore the queue socket, where requests wait for a server. It is recognized by having no IP
+      // address.
       ([key, { ip, admin, isUp }]) =>
         isIP(ip) !== 0 && !staticServers?.keys.has(key) && admin === 'ready' && isUp,
     )
     const isAnyAdopted = this.#layout.inOwnPools(this.table.all()).length > 0
     this.#areMembersUnknown = isAnyServing && savedServers === undefined && !isAnyAdopted
     this.#observe({ servers, loaded })
-    // A new server is in `drain` until a probe succeeds, so a server in `drain` may need one.
+    // A new server stays in HAProxy's `drain` state until a probe succeeds, so any server in that state
+    // may still need a probe.
     for (const server of this.table.all())
       if (server.observed?.admin === 'drain') server.isProven = false
   }
@@ -299,7 +318,7 @@ export class Decisions {
   #serverFinder(observed: ObservedServers): (server: Server) => ObservedServer | undefined {
     const { servers, loaded } = observed
     const lines = serverLines(loaded)
-    let search: ((server: Server) => string) | undefined // made only if a server is not in its slot
+    let search: ((server: Server) => string) | undefined // only created if a server is not in its slot
     return server => {
       const { pool, ip, port } = server.wanted
       const slot = `${pool}/${this.#layout.slotOf(server) ?? ''}`
@@ -315,17 +334,18 @@ export class Decisions {
   }
 
   /**
-   * Returns a function that finds a server's `backend/server` by its address, or else returns ''. If a user's
-   * template has set another port, or none, finds the server by its IP address.
+   * Returns a function that looks up a server's `backend/server` name by its address, and returns an
+   * empty string if there is no match. If a custom template changed or omitted the port, the server is
+   * found by its IP address.
    */
   #keyFinder({ servers, loaded }: ObservedServers): (server: Server) => string {
     const lines = serverLines(loaded)
     const backends = new Set(loaded.map(({ title }) => /^(?:backend|listen) (\S+)/.exec(title)?.[1]))
-    // Leave out servers with `track`: they only repeat the check results of others.
+    // Skip servers with `track`, because they only mirror the health check results of other servers.
     const inHaproxy: [string, ObservedServer][] = []
     for (const entry of servers) if (lines.get(entry[0])?.track === undefined) inHaproxy.push(entry)
     const byEndpoint = groupBy(inHaproxy, ([, state]) => formatAddress(state))
-    let byName: typeof byEndpoint | undefined // made only if an address is not found
+    let byName: typeof byEndpoint | undefined // only built if an address is not found
     const findByName = ({ pool, host, ip }: WantedServer) => {
       byName ??= groupBy(inHaproxy, ([key, state]) => `${key.slice(key.indexOf('/') + 1)} ${state.ip}`)
       const sameName = byName.get(`${host} ${ip}`) ?? []
@@ -338,8 +358,8 @@ export class Decisions {
     )
     return ({ endpoint, wanted }) => {
       const { pool } = wanted
-      // If this pool has a backend, skip other pools' backends, because they may have other
-      // checks.
+      // If this pool has its own backend, skip the backends of other pools, because they may have
+      // different health checks.
       const isSearched = (backend: string) => !backends.has(pool) || !this.#layout.hasPool(backend)
       const exact = byEndpoint.get(endpoint)
       const others = withoutPort.get(`${pool} ${wanted.ip}`) ?? (exact ? [] : findByName(wanted))
@@ -349,7 +369,7 @@ export class Decisions {
       const inOwnBackend = matches.filter(([key]) => backendOf(key) === pool)
       const found =
         inOwnBackend.length > 0 ? inOwnBackend : matches.filter(([key]) => isSearched(backendOf(key)))
-      // A free slot keeps its last address, so several servers can match. Prefer one in use.
+      // A free slot keeps its last address, so several slots can match. Prefer a slot that is in use.
       const [key = ''] = found.findLast(([, { admin }]) => admin !== 'maint') ?? found.at(-1) ?? []
       return key
     }
@@ -371,7 +391,10 @@ export class Decisions {
     }
   }
 
-  /** Probes new and readmitted servers, and those of failed members if HAProxy does not check them. */
+  /**
+   * Probes new and readmitted servers, as well as the servers of failed members if HAProxy doesn't
+   * check them.
+   */
   #updateProbes(): void {
     const targets = new Map<string, ProbeTarget[]>()
     for (const server of this.table.all()) {
@@ -380,7 +403,8 @@ export class Decisions {
       if (address === undefined || !this.#layout.hasPool(wanted.pool)) continue
       const { ip, port } = address
       const check = probeTargetOf(this.#layout.config.pools[wanted.pool], ip, port)
-      // A check of another port does not show that the host's firewall lets this balancer in.
+      // If the health check uses a different port, also probe the server's own port, because the host's
+      // firewall may block that port for this load balancer.
       const needsOwnPort = wanted.state === 'ready' && check.port !== port
       targets.set(key, needsOwnPort ? [check, { kind: 'tcp', ip, port }] : [check])
     }
@@ -401,6 +425,10 @@ export class Decisions {
   }
 }
 
+/**
+ * Returns the address at which the agent should probe a server, or undefined if the server needs no
+ * probe.
+ */
 function addressToProbe(server: Readonly<Server>) {
   const { wanted, observed } = server
   if (server.decision.targetState === 'entering' && !server.isProven) return wanted
@@ -428,17 +456,22 @@ function checkChangeOf({ wanted, endpoint, observed }: Server): CheckChange {
 
 const PROBE_TIMEOUT_MS = 1_000
 /**
- * The timeout of a probe for outlier detection. It is long, because a probe waits behind the requests of
- * a busy server. After a timeout, the next probe would start at the end of the server's queue again.
+ * The timeout of a probe for outlier detection. It is long because a probe waits behind a busy server's
+ * requests, and after a timeout the next probe would start at the back of that queue again.
  */
 const LIVENESS_TIMEOUT_MS = 30_000
-/** The limit of concurrent probes. If thousands run at the same time, most of them time out. */
+/**
+ * The maximum number of concurrent probes. If thousands run at the same time, most of them time out.
+ */
 const PROBES_MAX = 256
-/** The pause after a good probe, and the longest pause after failed ones. */
+/** The delay after a successful probe, which is also the limit of the backoff after failed probes. */
 const PAUSE_MS = 1_000
-/** The pause after the first failed probe. It doubles with each further failure. */
+/** The delay after the first failed probe. It doubles with each further failure. */
 const RETRY_MS_MIN = 50
-/** Each failing server makes the next pause this much longer. So invented servers cause about 200 retries a second. */
+/**
+ * The minimum retry delay grows by this much for each failing server, so that even a flood of bogus
+ * servers only causes about 200 retries per second.
+ */
 const RETRY_SPACING_MS = 5
 
 interface ProbedServer {
@@ -451,8 +484,8 @@ interface ProbedServer {
 interface ProbeOwner {
   readonly timeoutMs: number
   /**
-   * Tells whether a probe is still needed. Without this test, 5,000 new servers would be probed again
-   * each second, and that load would delay the decision about them.
+   * Returns true if the server still needs a probe. Without this check, 5,000 new servers would be
+   * probed again every second, and that load would delay the decision about them.
    */
   isNeeded(key: string): boolean
   onResult(key: string, result: ProbeResult): void
@@ -464,7 +497,7 @@ class Prober {
   readonly #owner: ProbeOwner
   readonly #servers = new Map<string, ProbedServer>()
   readonly #queue = new JobQueue(PROBES_MAX)
-  /** The number of servers that wait after a failed probe. */
+  /** The number of servers that are waiting to retry after a failed probe. */
   #failingCount = 0
 
   constructor(deps: DecisionDeps, owner: ProbeOwner) {
@@ -472,7 +505,7 @@ class Prober {
     this.#owner = owner
   }
 
-  /** Probes these servers and no others. Probes of unchanged targets go on. */
+  /** Sets the servers to probe, and stops probing all others. Probes of unchanged targets continue. */
   setTargets(targets: ReadonlyMap<string, readonly ProbeTarget[]>): void {
     for (const [key, { abort, probes }] of this.#servers) {
       if (isDeepStrictEqual(probes, targets.get(key))) continue
@@ -501,7 +534,8 @@ class Prober {
         if (signal.aborted || !this.#owner.isNeeded(key)) return undefined
         const results = await Promise.all(server.probes.map(target => probe(target, options)))
         const failed = results.find(({ problem }) => problem !== undefined)
-        // A connection can fail at once. Without this pause, no other work would run until the queue is empty.
+        // Yield to the event loop, because a connection can fail immediately, and no other work would
+        // then run until the queue is empty.
         if (failed !== undefined) await sleep(clock, 0)
         return failed ?? results[0]
       })

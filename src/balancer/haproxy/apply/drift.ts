@@ -1,4 +1,4 @@
-/** Drift means foreign changes: somebody else has changed HAProxy or its file. */
+/** Handles drift, which is any change to HAProxy or its configuration file that Muster didn't make. */
 import { backoffMs, type Log } from '../../../base/tools/index.ts'
 import { type Change, commandsOf } from '../plan/change.ts'
 import { poolOf } from '../../pool/index.ts'
@@ -6,55 +6,61 @@ import type { Layout } from '../plan/layout.ts'
 import type { Plan } from '../plan/plan.ts'
 import { type RuntimeCommand, commandLine } from '../runtime/commands.ts'
 
-/** A change in HAProxy or in its file that Muster did not make. */
+/** A change to HAProxy or its configuration file that Muster didn't make. */
 export interface DriftReport {
-  /** The changed subject, for example `web/slot1 (web-1)` or `HAProxy's file`. */
+  /** What was changed, for example `web/slot1 (web-1)` or `HAProxy's configuration file`. */
   readonly what: string
-  /** Pool and member of a changed server, for example `web/web-1`. */
+  /** The pool and member of a changed server, for example `web/web-1`. */
   readonly server?: string
   /**
+   * What Muster did about the change:
    * - `restored`: the change was undone
-   * - `kept`: the change stays, because of `balancer.drift: adopt`
-   * - `left`: the change stays for a while, because somebody made it again and again
+   * - `kept`: the change stays in place, because of `balancer.drift: adopt`
+   * - `left`: the change stays in place for a while, because it was made repeatedly
    *
-   * `muster apply` undoes changes that stay.
+   * `muster apply` undoes the changes that stay in place.
    */
   readonly outcome: 'restored' | 'kept' | 'left'
-  /** Milliseconds of the clock. */
+  /** The clock time of the report, in milliseconds. */
   readonly atMs: number
 }
 
 interface ReviewedChange {
-  /** The change that Muster will apply next. It leaves the tolerated foreign changes in place. */
+  /** The change that Muster will apply next. It leaves the tolerated drift in place. */
   readonly change: Change
   /**
-   * True if Muster leaves a foreign change of HAProxy's file, or of the loaded configuration, in place.
+   * True if Muster tolerates drift in HAProxy's configuration file, or in the configuration that
+   * HAProxy has loaded.
    */
   readonly keepsFile: boolean
   /**
-   * The time at which the tolerated foreign changes are reviewed again, in ms of the clock. May be
-   * infinite.
+   * The clock time at which the tolerated drift is reviewed again, in milliseconds. May be Infinity.
    */
   readonly recheckAtMs: number
 }
 
 const FILE = "HAProxy's configuration file"
-/** The `what` of a `DriftReport` if somebody else has loaded another configuration into HAProxy. */
+/**
+ * The `what` of a `DriftReport` when someone else has loaded a different configuration into HAProxy.
+ */
 const CONFIGURATION = "HAProxy's configuration"
 
-/** After this many restores in a row, Muster pauses restoring a subject, such as a server or a file. */
+/**
+ * After restoring the same server or file this many times in a row, Muster stops restoring it for a
+ * while.
+ */
 const RESTORES_IN_A_ROW = 3
 /**
- * Muster counts how often in a row it has restored a server or a file. The count is reset after this
- * time without a restore. Once Muster has paused these restores, the time is `PAUSE.maxMs` instead.
+ * The count of consecutive restores of a server or file is reset after this long without a restore.
+ * Once Muster has paused restoring that server or file, `PAUSE.maxMs` applies instead.
  */
 const RESET_AFTER_MS = 60_000
 /**
- * If somebody changes a server or a file again and again, Muster stops restoring it for this long. Each
- * further pause is twice as long.
+ * How long Muster stops restoring a server or file that someone keeps changing. Each further pause is
+ * twice as long.
  */
 const PAUSE = { minMs: 60_000, maxMs: 30 * 60_000 }
-/** How often Muster checks the foreign changes that it keeps because of `balancer.drift: adopt`. */
+/** How often Muster reviews the drift that it keeps because of `balancer.drift: adopt`. */
 const REVIEW_SPACING_MS = 10_000
 const SUBJECTS_MAX = 1024
 const REPORTS_MAX = 32
@@ -72,16 +78,16 @@ interface Restores {
   pauseUntilMs: number
 }
 
-/** Decides which foreign changes to undo. */
+/** Decides which changes made outside Muster to undo, and which to leave in place. */
 export class Drift {
-  /** The newest is last. */
+  /** The recent reports of drift, oldest first. */
   reports: readonly DriftReport[] = []
   readonly #log: Log
-  /** The recent restores of each subject. */
+  /** The recent restores of each server or file. */
   readonly #restores = new Map<string, Restores>()
   /**
-   * The servers and files in which Muster keeps a foreign change. Each value is the state that Muster
-   * wanted instead (`targetOf`).
+   * The servers and files in which Muster keeps a change that was made outside Muster. Each value is
+   * the state that Muster wanted instead (see `targetOf`).
    */
   readonly #kept = new Map<string, string>()
 
@@ -89,6 +95,10 @@ export class Drift {
     this.#log = log
   }
 
+  /**
+   * Reports drift, and removes from the planned change the commands that would undo drift that is
+   * tolerated.
+   */
   review(
     planned: Change,
     foreign: { readonly inHaproxy: (subject: string) => boolean; readonly inFile: boolean },
@@ -101,7 +111,7 @@ export class Drift {
     const subjects = subjectsOf(change.plan).filter(foreign.inHaproxy)
     if (foreign.inFile) subjects.push(FILE)
     const urgent = urgentSubjects(change.plan)
-    const outcomeIfItStays = policy === 'adopt' ? 'kept' : 'left' // left alone for a while
+    const outcomeIfItStays = policy === 'adopt' ? 'kept' : 'left' // 'left' means left in place for a while
     const staying = new Map<string, number>()
     for (const subject of subjects) {
       const reviewMs = urgent.has(subject) ? undefined : this.#nextReviewMs(subject, policy, nowMs)
@@ -120,7 +130,7 @@ export class Drift {
     }
   }
 
-  /** Call this when an operator's apply has undone all foreign changes. */
+  /** Forgets all tolerated drift. Call this after an operator's `muster apply` has undone it. */
   forget(): void {
     this.reports = this.reports.map(report => ({ ...report, outcome: 'restored' }))
     this.#restores.clear()
@@ -128,8 +138,8 @@ export class Drift {
   }
 
   /**
-   * Ends the tolerance of a foreign change if Muster now wants another state, or if `balancer.drift` is
-   * no longer `adopt`. Muster then undoes that change.
+   * Stops tolerating drift in a server or file if Muster now wants a different state for it, or if
+   * `balancer.drift` is no longer `adopt`. Muster then undoes the drift.
    */
   #forgetOldTargets(planned: Change, policy: Policy): void {
     for (const [subject, target] of this.#kept) {
@@ -143,8 +153,8 @@ export class Drift {
   }
 
   /**
-   * Decides whether a foreign change may be undone now. If so, counts the restore and returns undefined.
-   * Otherwise returns the time of the next review, in ms of the clock.
+   * Decides whether the drift in a server or file may be undone now. If so, counts the restore and
+   * returns undefined. Otherwise returns the clock time of the next review, in milliseconds.
    */
   #nextReviewMs(subject: string, policy: Policy, nowMs: number): number | undefined {
     if (policy === 'adopt') return nowMs + REVIEW_SPACING_MS
@@ -166,7 +176,10 @@ export class Drift {
     return restores.pauseUntilMs
   }
 
-  /** Reports a foreign change. A change that stays in place is reported only once. */
+  /**
+   * Logs and records a change that was made outside Muster. A change that stays in place is only
+   * reported once.
+   */
   #report(
     subject: string,
     member: string | undefined,
@@ -182,6 +195,9 @@ export class Drift {
   }
 }
 
+/**
+ * Lists what a plan changes: its servers and files, or the whole configuration if the plan is a reload.
+ */
 function subjectsOf(plan: Plan): string[] {
   return plan.kind === 'reload' ? [CONFIGURATION] : [...new Set(commandsOf(plan).map(subjectOf))]
 }
@@ -191,14 +207,18 @@ function subjectOf(command: RuntimeCommand): string {
   return 'path' in command ? command.path : commandLine(command)
 }
 
+/**
+ * Returns the address and state that Muster wants for a server, as a string for comparison. Returns an
+ * empty string if the subject is not a wanted server.
+ */
 function targetOf({ wanted }: Change, subject: string): string {
   const server = wanted.servers.get(subject)
   return server === undefined ? '' : `${server.ip} ${server.port} ${server.admin}`
 }
 
 /**
- * Finds the servers that have to leave traffic or change their address. Foreign changes of
- * these servers are always undone.
+ * Returns the servers that have to be taken out of rotation or change their address. Drift in these
+ * servers is always undone.
  */
 function urgentSubjects(plan: Plan): Set<string> {
   if (plan.kind === 'nothing') return new Set()
@@ -207,9 +227,9 @@ function urgentSubjects(plan: Plan): Set<string> {
 }
 
 /**
- * Removes the commands for these servers and files from a change. Two kinds of commands stay:
- * - commands that take a server out of traffic
- * - all commands for a server that gets another address
+ * Removes the commands for the given servers and files from a change, except for:
+ * - commands that take a server out of rotation
+ * - all commands for a server whose address changes
  */
 function withoutCommandsFor(change: Change, subjects: ReadonlySet<string>): Change {
   const { plan } = change
@@ -222,7 +242,8 @@ function withoutCommandsFor(change: Change, subjects: ReadonlySet<string>): Chan
   const out = plan.out.filter(remainsOrTakesOut)
   if (plan.kind === 'reload')
     return { ...change, plan: { ...plan, out, after: plan.after.filter(remainsOrTakesOut) } }
-  const after = plan.after.filter(remains) // in a runtime plan, only `out` takes servers out
+  // In a runtime plan, only the `out` commands take servers out of rotation.
+  const after = plan.after.filter(remains)
   if (out.length + after.length === 0) return { ...change, plan: { kind: 'nothing' } }
   return { ...change, plan: { kind: 'runtime', out, after } }
 }

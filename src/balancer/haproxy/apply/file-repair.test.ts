@@ -20,8 +20,8 @@ async function serving(made: Rig): Promise<Balancer> {
 }
 
 /**
- * The worker first: without its master it goes on answering for a moment, and has ended by
- * itself a moment later.
+ * Kills HAProxy. The worker is killed first, because without its master it would keep responding for a
+ * moment and then exit on its own.
  */
 function kill({ haproxyProcess }: Rig, balancer: Balancer): void {
   for (const pid of [balancer.status().haproxy.workerPid, haproxyProcess.pid])

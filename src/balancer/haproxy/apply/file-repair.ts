@@ -2,10 +2,12 @@ import { type Clock, type Log, messageOf } from '../../../base/tools/index.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { RuntimeSocketError } from '../config/errors.ts'
 
-/** The pause between checks of the file. Each check runs `haproxy -c`, which takes 30 ms. */
+/**
+ * The delay between checks of the configuration file. Each check runs `haproxy -c`, which takes 30 ms.
+ */
 const CHECK_SPACING_MS = 2_000
 
-/** Tells whether an error means that nobody listens on HAProxy's socket. */
+/** Returns true if an error means that no process is listening on HAProxy's socket. */
 export function isNotRunning(failure: unknown): boolean {
   if (!(failure instanceof RuntimeSocketError)) return false
   const code = (failure.cause as NodeJS.ErrnoException | undefined)?.code
@@ -13,9 +15,9 @@ export function isNotRunning(failure: unknown): boolean {
 }
 
 /**
- * Replaces HAProxy's file if HAProxy is down and cannot start with it. A file that somebody else
- * has edited is checked at once. Muster's own file is checked only if HAProxy's start takes too
- * long.
+ * Replaces HAProxy's configuration file if HAProxy is down and cannot start with it. A file that
+ * someone else edited is checked immediately, but a file that Muster wrote is only checked if HAProxy
+ * takes too long to start.
  */
 export class FileRepair {
   readonly #control: HaproxyControl
@@ -30,17 +32,18 @@ export class FileRepair {
     this.#log = log
   }
 
-  /** Call this when HAProxy runs again. */
+  /** Resets the repair state. Call this once HAProxy is running again. */
   reset(): void {
     this.#nextCheckMs = 0
     this.#refusal = undefined
   }
 
   /**
-   * Checks HAProxy's file, and replaces it if HAProxy cannot start with it.
-   * @param isStartOverdue HAProxy has been down for longer than a start takes
-   * @param renderFile makes a new file for all known servers
-   * @returns an error message if HAProxy accepts no file; undefined if HAProxy may start
+   * Checks HAProxy's configuration file, and replaces it if HAProxy cannot start with it.
+   * @param isStartOverdue True if HAProxy has been down for longer than a start takes.
+   * @param renderFile Renders a new configuration file for all known servers.
+   * @returns An error message if HAProxy accepts none of the candidate files, or undefined if HAProxy
+   *   may be able to start.
    */
   async repair(isStartOverdue: boolean, renderFile: () => string): Promise<string | undefined> {
     const nowMs = this.#clock.nowMs()
@@ -57,7 +60,8 @@ export class FileRepair {
 
   /**
    * Tries `files` in order, and writes the first one that HAProxy accepts.
-   * @param files functions that render the texts. If one throws, the next one is tried
+   * @param files Functions that return the contents of each candidate file. If one throws, the next one
+   *   is tried.
    */
   async #useFirstAccepted(
     files: readonly (() => string | undefined)[],

@@ -1,6 +1,7 @@
 /**
- * Finds the visitor whose many requests make a pool slow for all (docs/decisions/0064). HAProxy's rules cannot tell him
- * from the client of an API that is slow by nature. The difference is that a probe has to wait, too.
+ * Detects a client whose many requests slow a pool down for everyone (docs/decisions/0064). HAProxy's
+ * rules can't distinguish such a client from the client of an API that is inherently slow. Muster can,
+ * because during a flood its own probe has to wait too.
  */
 import { type Clock, parseHostPort, probe, sumOf } from '../../../base/tools/index.ts'
 import { type BalancerConfig, livenessProbeOf } from '../config/config.ts'
@@ -10,7 +11,10 @@ import { FLOOD_REQUESTS_MIN } from '../file/turns.ts'
 import type { ConnectionSample, ServerTraffic } from './connection-limits.ts'
 
 const PROBE_MS = 2_000
-/** The pause after a look. An application with many long polls gets a probe this often. */
+/**
+ * The delay after each check for floods. An application with many long-polling requests gets probed at
+ * this interval.
+ */
 const PAUSE_MS = 3_000
 
 interface FloodDeps {
@@ -26,14 +30,18 @@ export class FloodWatch {
     this.#deps = deps
   }
 
-  /** Asks HAProxy only while many requests are open. @throws RuntimeSocketError */
+  /**
+   * Limits any client that is flooding a pool. HAProxy is only queried while many requests are open.
+   * @throws RuntimeSocketError
+   */
   async sample({ servers }: ConnectionSample, { pools }: BalancerConfig): Promise<void> {
     const { clock, control } = this.#deps
     if (clock.nowMs() < this.#nextMs || sumOf(servers, openIn) < FLOOD_REQUESTS_MIN) return
     const judge = async ({ key, open }: Flooder) => {
       const { pool } = poolVisitorOf(key)
       const own = servers.filter(server => server.pool === pool)
-      // A server that answers nobody hangs, and that is not his fault.
+      // Only probe a server that is responding. A server that responds to nobody has hung, which is not
+      // this client's fault.
       const [busiest] = own
         .filter(({ responses }) => responses > 0)
         .sort((a, b) => openIn(b) - openIn(a))
@@ -52,7 +60,7 @@ export class FloodWatch {
   }
 }
 
-/** Counts the requests that wait for a server's response. */
+/** Counts the requests that are waiting for a server's response. */
 export function openIn({ backends }: ServerTraffic): number {
   return sumOf(backends, ({ open, long }) => open - long)
 }

@@ -13,7 +13,10 @@ import type { Receipt } from './receipts.ts'
 
 afterEach(endAll)
 
-/** Starts a balancer with six pools, or more. Its clock stands still, so no full pass is due until `runFullPass`. */
+/**
+ * Starts a load balancer with six pools, plus `morePools`. Its clock is then frozen, so no full pass is
+ * due until `runFullPass` is called.
+ */
 async function start(morePools = {}) {
   let stoppedAtMs: number | undefined
   const clock = { ...systemClock, nowMs: () => stoppedAtMs ?? systemClock.nowMs() }
@@ -45,7 +48,7 @@ test('a server is replaced without the other pools, and the full pass then only 
 
   await setServers(old, { ...next, weight: 7 })
   await setServers({ ...old, liveness: 'withdrawn' }, { ...next, weight: 7 })
-  balancer.wake() // this pass sees the effect of the commands
+  balancer.wake() // This pass observes the effect of the commands.
   await balancer.whenIdle()
   for (const method of ['GET', 'GET', 'POST', 'POST'])
     expect((await get(port, method)).body).toBe(next.ip)
@@ -88,7 +91,7 @@ test('a change by hand is reported also if its pool changes at the same time', a
 })
 
 test('fifty drains that ask together share one look at HAProxy, and each gets its own count', async () => {
-  // One of these names is the id of the backend that has the request.
+  // One of these numeric pool names equals the ID of the backend that has the open request.
   const numbered = Object.fromEntries(Array.from({ length: 20 }, (_, index) => [40 + index, {}]))
   const { config, port, old, setServers } = await start(numbered)
   let answer: (() => void) | undefined

@@ -3,18 +3,23 @@ import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { type AttachmentCommand, attachmentChanges } from '../file/attachments.ts'
 
 /**
- * The most certificates in one step, during which no server can change. A change takes about 10 ms. A comparison is
- * quicker, and each reload needs one for each certificate.
+ * The maximum number of certificates to handle in one step, because no server can be changed while a
+ * step runs. Changing a certificate takes about 10 ms. Comparing one is quicker, and every certificate
+ * has to be compared after each reload.
  */
 const STEP_MAX = { changes: 10, comparisons: 50 }
 
-/** Adds, replaces and removes the certificates in the `crt-list` of the current worker, by commands. */
+/**
+ * Uses runtime commands to add, replace and remove the ACME certificates in the `crt-list` of the
+ * current HAProxy worker.
+ */
 export class OrderedCertificates {
   readonly #control: HaproxyControl
   #workerPid: number | undefined
   /**
-   * The text of each certificate in the worker's list, by its path. It is undefined until it has been
-   * compared. Without this record, each pass would send 500 questions to HAProxy.
+   * The PEM contents of each certificate in the worker's `crt-list`, by path. A value is undefined
+   * until that certificate has been compared. Without this cache, every pass would send HAProxy 500
+   * queries for 500 certificates.
    */
   #listed = new Map<string, string | undefined>()
 
@@ -23,11 +28,12 @@ export class OrderedCertificates {
   }
 
   /**
-   * Brings HAProxy one step nearer to these certificates.
-   * @param list the path of the `crt-list`
-   * @param pems the text of each certificate, by its path
-   * @returns the commands that were sent. `done`: nothing differs, or HAProxy does not use the list
-   * @throws RuntimeSocketError, UnknownReplyError
+   * Applies one batch of the changes that HAProxy needs in order to have exactly these certificates.
+   * @param list The path of the `crt-list`.
+   * @param pems The PEM contents of each certificate, by path.
+   * @returns The commands that were sent, `done` if nothing differs or HAProxy doesn't use the list, or
+   *   `needs-reload` if commands can't make the change.
+   * @throws RuntimeSocketError or UnknownReplyError.
    */
   async step(
     list: string,
@@ -50,7 +56,7 @@ export class OrderedCertificates {
       ...due.filter(path => !isUnknown(path)).slice(0, STEP_MAX.changes),
       ...due.filter(isUnknown).slice(0, STEP_MAX.comparisons),
     ]
-    this.#workerPid = undefined // after an error, HAProxy's list is unknown
+    this.#workerPid = undefined // if an error follows, the list must be read from HAProxy again
     const shown = await control.attachments(paths.map(path => ({ kind: 'certificate', path })))
     const commands: AttachmentCommand[] = []
     for (const path of paths) {

@@ -17,7 +17,10 @@ afterEach(endAll)
 
 const ORDER = { actor: 'operator', causes: [] }
 
-/** A balancer whose template has servers of the user's own, and the HAProxy behind it. */
+/**
+ * Starts a load balancer with a custom template that contains the sections in `text`. Also returns
+ * helpers that talk directly to its HAProxy.
+ */
 async function own(text: string) {
   const made = await rig({ reloadSpacingMs: 1 })
   const path = join(made.config.runDir, 'own.hbs')
@@ -45,7 +48,10 @@ async function own(text: string) {
   return { made, balancer, apply, command, states, rendered: whole(text, made.port) }
 }
 
-/** @param text in the middle: sections of one's own, `defaults` first */
+/**
+ * Returns a complete template.
+ * @param text the user's sections, which follow the `global`, `defaults` and `frontend` sections
+ */
 function whole(text: string, port: number): string {
   return `global
   stats socket {{settings.adminSocket}} mode 600 level admin
@@ -145,7 +151,10 @@ peers others
   })
 })
 
-/** Ways to write an address, and ways to be checked or not. */
+/**
+ * A configuration with various ways to write an address, and various ways to enable or disable health
+ * checks.
+ */
 const KINDS = `defaults named
 ${TIMES}
   default-server check inter 1s
@@ -193,7 +202,8 @@ test('Muster reads the address and the check of every server line as HAProxy doe
 })
 
 test('Muster does not change the weight of a user’s own server if an agent-check sets it', async () => {
-  const agent = createServer(socket => socket.on('error', () => undefined).end('50%\n')) // HAProxy resets it
+  // Ignore errors, because HAProxy resets the connection.
+  const agent = createServer(socket => socket.on('error', () => undefined).end('50%\n'))
   const port = freshPort()
   await new Promise<void>(resolve => agent.listen(port, '127.0.21.1', resolve))
   try {
@@ -235,7 +245,8 @@ ${keys.map(key => `  dynamic-cookie-key ${key}\n`).join('')}  server a 127.0.21.
 })
 
 test('the plan warns if the template has no place for members, and the status does when a member joins', async () => {
-  const { balancer } = await own('backend web\n  server slot1 127.0.0.2:3000 check\n') // a rendered file that was copied
+  // As if the user had copied a rendered file to use as a template.
+  const { balancer } = await own('backend web\n  server slot1 127.0.0.2:3000 check\n')
   expect((await balancer.plan()).warning).toContain('nowhere to list')
   expect(balancer.status().problem).toBeUndefined()
   const { server } = await web('127.0.21.2')

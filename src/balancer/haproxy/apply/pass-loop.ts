@@ -23,19 +23,23 @@ interface PassLoopDeps {
 const PASS_AT_LEAST_EVERY_MS = 1_000
 const RETRY_BACKOFF = { minMs: 20, maxMs: 500 }
 /**
- * After this many failed passes, Muster considers HAProxy down. A normal restart (0.6 s) is too short to
- * reach this number.
+ * Muster considers HAProxy to be down after this many consecutive failed passes. A normal restart (0.6
+ * s) is too short to reach this number.
  */
 const FAILURES_UNTIL_DOWN = 5
 
 /**
- * Runs the passes of the reconciler, one at a time. If `wake` is called during a pass, one more pass
- * follows. After a failed pass, the loop repairs HAProxy's socket or file, and tries again with backoff.
+ * Runs the reconciler's passes, one at a time. If `wake` is called during a pass, another pass follows.
+ * After a failed pass, the loop repairs HAProxy's socket or configuration file, and retries with
+ * backoff.
  */
 export class PassLoop {
-  /** The error of the last pass. Undefined if that pass has succeeded. */
+  /** The error from the last pass, or undefined if that pass succeeded. */
   lastFailure: unknown
-  /** True if HAProxy has been down for longer than a restart takes. Its file may be broken. */
+  /**
+   * True if HAProxy has been down for longer than a restart takes, in which case its configuration file
+   * may be broken.
+   */
   isHaproxyDown = false
   readonly #deps: PassLoopDeps
   readonly #abort = new AbortController()
@@ -52,7 +56,7 @@ export class PassLoop {
     this.#fileRepair = new FileRepair(deps.control, deps.clock, deps.log)
   }
 
-  /** The signal aborts when the loop stops. */
+  /** A signal that aborts when the loop stops. */
   get signal(): AbortSignal {
     return this.#abort.signal
   }
@@ -63,7 +67,7 @@ export class PassLoop {
     this.#running ??= this.#runPasses()
   }
 
-  /** Resolves when no pass is running or requested, even if the last one has failed. */
+  /** Resolves once no pass is running or requested, even if the last pass failed. */
   async whenIdle(): Promise<void> {
     while (this.#running !== undefined) await this.#running
   }
@@ -73,7 +77,7 @@ export class PassLoop {
     return this.#jobs.run(job)
   }
 
-  /** Resolves when the running pass and the running job have ended. */
+  /** Stops the loop, and resolves once the current pass and job have finished. */
   async stop(): Promise<void> {
     this.#abort.abort()
     this.#timer?.cancel()
@@ -111,7 +115,11 @@ export class PassLoop {
     }
   }
 
-  /** Replaces HAProxy's deleted master socket or broken file. @returns the failure to report */
+  /**
+   * Recreates HAProxy's master socket if it was deleted, and replaces its configuration file if it is
+   * broken.
+   * @returns The failure to report.
+   */
   async #repair(failure: unknown): Promise<unknown> {
     const { control, haproxyProcess, log, reconciler } = this.#deps
     if (!(failure instanceof RuntimeSocketError)) return failure

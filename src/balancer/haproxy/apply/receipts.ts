@@ -2,15 +2,15 @@ import type { Clock } from '../../../base/tools/index.ts'
 import type { Reason, Server, TargetState } from '../../pool/index.ts'
 import type { Change } from '../plan/change.ts'
 
-/** An event that has led to a pass. The receipt lists it. */
+/** An event that triggered a pass. Receipts list these events. */
 export interface PassCause {
   /** The event, for example `member-update`, `muster apply` or `found changed by somebody else`. */
   readonly what: string
-  /** The member that has changed. */
+  /** The member that changed. */
   readonly member?: string
   /** The node that saw the change. */
   readonly seenBy?: string
-  /** The setting that has changed, or the application that was deployed. */
+  /** The setting that changed, or the application that was deployed. */
   readonly configuration?: string
 }
 
@@ -21,7 +21,10 @@ interface StateAndWeight {
 
 interface ServerChange {
   readonly pool: string
-  /** The name of the server's member, such as `web-1`. It is never a slot name, such as `slot1`. */
+  /**
+   * The name of the member that runs the server, such as `web-1`. It is never a slot name such as
+   * `slot1`.
+   */
   readonly server: string
   /** `ip:port`. */
   readonly address: string
@@ -32,7 +35,7 @@ interface ServerChange {
   readonly reason: Reason
 }
 
-/** The actor and the events behind a change, for its receipt. */
+/** Who made a change, and which events led to it. Both are recorded in the change's receipt. */
 export interface Author {
   /** The author of the change: `muster` itself, `operator`, `SIGHUP` or `watch`. */
   readonly actor: string
@@ -41,23 +44,31 @@ export interface Author {
 
 /** A record of a change that was made to HAProxy. */
 export interface Receipt extends Author {
-  /** Unique on one balancer. */
+  /** Unique among the receipts of one load balancer. */
   readonly id: string
-  /** `file`: only HAProxy's file has changed. */
+  /** How the change was applied. `file` means that only HAProxy's configuration file changed. */
   readonly method: 'runtime' | 'reload' | 'file'
   /** Why a reload was necessary. */
   readonly reasons: readonly string[]
-  /** The lines that were sent to the socket. The last line may say how many are left out. */
+  /**
+   * The commands that were sent to the runtime socket. If the list was truncated, the last line says
+   * how many were omitted.
+   */
   readonly commands: readonly string[]
   readonly tookMs: number
   readonly changes: readonly ServerChange[]
 }
 
-/** The limit of commands in a receipt. A change of many servers has thousands, but a few hundred explain it. */
+/**
+ * The maximum number of commands in a receipt. Changing many servers can take thousands of commands,
+ * but a few hundred are enough to explain the change.
+ */
 const COMMANDS_MAX = 500
 const CAUSES_MAX = 32
 
-/** Issues receipts. Each receipt lists the causes and the changed servers since the previous receipt. */
+/**
+ * Issues receipts. Each receipt lists the causes and the changed servers since the previous receipt.
+ */
 export class ReceiptLog {
   readonly #clock: Clock
   readonly #onReceipt: (receipt: Receipt) => void
@@ -67,7 +78,7 @@ export class ReceiptLog {
   #newCauses: PassCause[] = []
   /** How many of `#newCauses` were known when the servers' states were last decided. */
   #decidedCount = 0
-  /** Causes of changes that wait for a reload. */
+  /** The causes of changes that are waiting for a reload. */
   #postponed: readonly PassCause[] = []
   #receiptCount = 0
 
@@ -85,8 +96,8 @@ export class ReceiptLog {
   }
 
   /**
-   * Assigns all causes so far to the current decision. Call it when the servers' states have been
-   * decided.
+   * Attributes all the causes collected so far to the current decision. Call this after deciding the
+   * servers' states.
    */
   markDecided(): void {
     this.#decidedCount = this.#newCauses.length
@@ -97,29 +108,37 @@ export class ReceiptLog {
   }
 
   /**
-   * Drops the causes of the last decision. Call it when that decision was applied, or changed nothing.
+   * Discards the causes of the last decision. Call this once the decision has been applied, or if it
+   * changed nothing.
    */
   forgetCausesOfDecision(): void {
     this.#newCauses.splice(0, this.#decidedCount)
     this.#decidedCount = 0
   }
 
-  /** Keeps these causes for the receipt of the next reload. */
+  /** Saves the causes so that they appear in the receipt for the next reload. */
   postpone(causes: readonly PassCause[]): void {
     this.#postponed = [...new Set([...this.#postponed, ...causes])].slice(0, CAUSES_MAX)
   }
 
-  /** Drops the causes that waited for a reload. Call it when the reload is done, or no longer needed. */
+  /**
+   * Discards the causes that were waiting for a reload. Call this once the reload is done or no longer
+   * needed.
+   */
   clearPostponed(): void {
     this.#postponed = []
   }
 
-  /** True if the receipts so far have told the state of all these servers. */
+  /** Returns true if earlier receipts already reported the current state of all these servers. */
   hasTold({ servers }: Pick<Change, 'servers'>): boolean {
     return changesBetween(this.#serversBefore, servers).length === 0
   }
 
-  /** @param change its `pools` are those that it covers. Default: all */
+  /**
+   * Creates a receipt for a change, and passes it to the listener.
+   * @param change the servers after the change. Its `pools` restricts the receipt to those pools, and
+   *   defaults to all pools.
+   */
   issue(
     { actor, causes }: Author,
     { method, reasons = [], commands = [] }: Pick<Receipt, 'method'> & Partial<Receipt>,
@@ -136,7 +155,7 @@ export class ReceiptLog {
       change.removed,
     )
     const postponed = method === 'reload' ? this.#postponed : []
-    // If no server has changed, the causes of the last decision have not led to this receipt.
+    // If no server changed, the last decision didn't lead to this receipt, so its causes are left out.
     const causesOfChanges = changes.length === 0 ? [] : this.causesOfDecision
     const receipt: Receipt = {
       id: `${Math.floor(this.#clock.wallMs()).toString(36)}-${(this.#receiptCount++).toString(36)}`,
@@ -164,7 +183,10 @@ function shortened(lines: readonly string[]): readonly string[] {
   return [...lines.slice(0, COMMANDS_MAX), `… and ${lines.length - COMMANDS_MAX} more`]
 }
 
-/** Lists new, removed and changed servers. `removed` tells why servers were removed. */
+/**
+ * Lists the servers that were added, removed or changed.
+ * @param removed the removed servers, whose decisions give the reason for each removal
+ */
 export function changesBetween(
   before: readonly Readonly<Server>[],
   after: readonly Readonly<Server>[],
@@ -177,7 +199,7 @@ export function changesBetween(
     .filter(({ key }) => !newServers.has(key))
     .map((server): ServerChange => {
       const decision = removedServers.get(server.key)?.decision
-      const reason: Reason = decision?.reason ?? { code: 'no-pool' } // its pool was removed
+      const reason: Reason = decision?.reason ?? { code: 'no-pool' } // the server's pool was removed
       return { ...namesOf(server), before: stateOf(server), after: null, reason }
     })
   const changes = after.flatMap((server): ServerChange[] => {

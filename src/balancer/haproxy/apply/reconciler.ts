@@ -49,11 +49,14 @@ interface ReconcilerDeps extends DecisionDeps {
   readonly control: HaproxyControl
 }
 
-/** An order to activate another configuration. */
+/** A request to activate a new configuration. */
 export interface Order extends Author {
-  /** The `id` of the `Preview` that the operator has approved. A change with another id is refused. */
+  /**
+   * The `id` of the `Preview` that the operator approved. If the actual change has a different ID, it
+   * is refused.
+   */
   readonly expected?: string | undefined
-  /** Reload even if nothing differs. */
+  /** Reload HAProxy even if nothing changed. */
   readonly reload?: boolean | undefined
 }
 
@@ -65,16 +68,16 @@ export interface Preview {
   readonly reasons: readonly string[]
   /** Commands for HAProxy's runtime socket, in order. */
   readonly commands: readonly string[]
-  /** HAProxy's current file. */
+  /** The current contents of HAProxy's configuration file. */
   readonly before: string
   readonly after: string
-  /** HAProxy's error message if it would refuse the file. */
+  /** HAProxy's error message, if it would reject the new file. */
   readonly refusal?: string | undefined
   /** A warning about a mistake in the new file, although HAProxy would accept the file. */
   readonly warning?: string | undefined
 }
 
-/** The content of the `AcmeFiles`. `pems` has the text of each certificate, by its path. */
+/** The contents of the `AcmeFiles`. `pems` maps each certificate's path to its PEM text. */
 export interface AcmeTexts {
   readonly accountMap: string
   readonly pems: ReadonlyMap<string, string>
@@ -87,17 +90,20 @@ interface Job {
   readonly signal: AbortSignal
 }
 
-/** Returned if no pass is due until something happens. */
+/** Returned as the time of the next pass when no pass is needed until an event occurs. */
 const NEVER = Number.POSITIVE_INFINITY
 /**
- * The delay until a follow-up pass checks the effect of sent commands. It doubles each time that the
- * follow-up pass sends more commands.
+ * After a pass sends commands, a follow-up pass checks their effect after this delay. The delay doubles
+ * each time the follow-up pass has to send more commands.
  */
 const FOLLOW_UP = { minMs: 50, maxMs: Infinity }
-/** The shortest pause between two full passes, on a balancer with at least so many pools (docs/decisions/0079). */
+/**
+ * On a load balancer with at least `poolsMin` pools, full passes are at least `pauseMs` apart
+ * (docs/decisions/0079).
+ */
 const FULL_PASS = { pauseMs: 900, poolsMin: 4 }
 const RELOAD_SPACING_MS = 1_000
-/** Muster reloads HAProxy after an `UnknownReplyError`, but at most once in this time. */
+/** Muster reloads HAProxy after an `UnknownReplyError`, but at most once per this interval. */
 const UNKNOWN_REPLY_SPACING_MS = 60_000
 const NEW_PROGRAM: PassCause = { what: 'a different HAProxy binary was installed' }
 const EXPIRY: Author = { actor: 'muster', causes: [{ what: 'a certificate file expired' }] }
@@ -118,14 +124,14 @@ const NO_PLACE_FOR_MEMBERS: HaproxyProblem = {
 
 /** Applies the decisions about servers to HAProxy. Each call of `run` is one pass. */
 export class Reconciler {
-  /** Requests a pass. Set by the balancer. */
+  /** Requests a pass. The `Balancer` assigns this callback. */
   wake: () => void = () => undefined
   readonly decisions: Decisions
   readonly limits = new ConnectionLimits()
   readonly drift: Drift
   readonly files: AttachedFiles
   readonly receiptListeners: Listeners<Receipt>
-  /** The active configuration, with the place of every server. */
+  /** The active configuration, including where each server appears in it. */
   layout: Layout
   problem: HaproxyProblem | undefined
   reloadCount = 0
@@ -139,18 +145,27 @@ export class Reconciler {
   /** The servers that Muster itself may have changed since `#lastObserved`. */
   #commanded = new Set<string>()
   /**
-   * True if all decisions have been applied to HAProxy. If nothing changes, the next pass only observes.
+   * True if all decisions have been applied to HAProxy. The next pass then only observes, unless
+   * something changed.
    */
   #isAllApplied = false
-  /** Muster's last completed change. It is used to detect later changes by somebody else. */
+  /**
+   * The last change that Muster completed. It is used to detect changes that someone else made
+   * afterwards.
+   */
   #lastCompleted: Pick<Change, 'text' | 'servers'> | undefined
-  /** The configuration that HAProxy refused, and when to try it again. */
+  /** The configuration that HAProxy rejected, and when to retry it. */
   #refused: { readonly config: Structure; readonly retryAtMs: number } | undefined
-  /** True if the last pass has found another program installed than HAProxy runs. */
+  /**
+   * True if the last pass found that the installed HAProxy binary differs from the one that is running.
+   */
   #hasNewProgram = false
-  /** Until this time, a pass covers only the pools that have changed. In ms of the clock. */
+  /** Until this time on the monotonic clock, passes only cover the pools that changed. */
   #nextFullPassMs = Number.NEGATIVE_INFINITY
-  /** True if a pass for some pools has sent commands that HAProxy's file lacks. */
+  /**
+   * True if a partial pass sent runtime commands whose changes aren't in HAProxy's configuration file
+   * yet.
+   */
   #isFileBehind = false
   #followUps = 0
   #lastReloadMs = Number.NEGATIVE_INFINITY
@@ -184,7 +199,8 @@ export class Reconciler {
    */
   sample(sample: ConnectionSample): boolean {
     const hasNewLimits = this.limits.sample(sample, this.layout.config.pools)
-    // These fail if HAProxy does not answer. A pass reports that, and the next sample tries again.
+    // These calls fail if HAProxy doesn't respond. The errors can be ignored, because a pass reports
+    // the problem and the next sample tries again.
     this.#deps.control.markPools('lifo', this.limits.lifoPools).catch(() => undefined)
     this.#deps.control.send(lateCheckCommands(sample)).catch(() => undefined)
     this.#renewAffinity().catch(() => undefined)
@@ -195,7 +211,10 @@ export class Reconciler {
     return hasNews || hasNewLimits
   }
 
-  /** Looks for a visitor who blocks a server, if outlier detection has found one that does not answer. */
+  /**
+   * If outlier detection found servers that stopped responding, looks for a client that is blocking
+   * them and limits that client.
+   */
   async #freeSilentServers({ servers }: ConnectionSample): Promise<void> {
     const { detections, table } = this.decisions
     const silent = detections.filter(
@@ -212,8 +231,8 @@ export class Reconciler {
   }
 
   /**
-   * Takes over a former agent's state. Also decides the servers' states at once, because `renderFile`
-   * needs them.
+   * Takes over the previous agent's state. It also decides the servers' states immediately, because
+   * `renderFile` needs them.
    */
   takeOver(former: FormerState): void {
     this.decisions.takeOver(former)
@@ -221,12 +240,18 @@ export class Reconciler {
     this.#receipts.setInitialServers(this.layout.inOwnPools(servers))
   }
 
-  /** Returns HAProxy's file for the last decisions. @throws TemplateError */
+  /**
+   * Renders HAProxy's configuration file from the latest decisions.
+   * @throws TemplateError
+   */
   renderFile(): string {
     return this.layout.renderFile(this.decisions.table.all()).text
   }
 
-  /** A server as HAProxy had it in the last pass. @param key such as `web/slot1` */
+  /**
+   * Returns a server as the last pass observed it in HAProxy.
+   * @param key the backend and server name, such as `web/slot1`
+   */
   observedServer(key: string): ObservedServer | undefined {
     return this.#lastObserved?.servers.get(key)
   }
@@ -238,13 +263,15 @@ export class Reconciler {
 
   /**
    * Runs one pass: observe, decide, plan, apply.
-   * @returns when the next pass is due even if nothing happens, ms of the clock. May be infinite
-   * @throws if the pass fails. Sent commands stay active. The next pass does the rest
+   * @returns when the next pass is due even if no event occurs, in milliseconds on the monotonic clock.
+   *   May be infinite.
+   * @throws if the pass fails. Commands that were already sent stay in effect, and the next pass
+   *   finishes the change.
    */
   async run(signal: AbortSignal): Promise<number> {
     const { clock } = this.#deps
     const [countBefore, fullPassMs] = [this.commandCount, this.#nextFullPassMs]
-    this.#nextFullPassMs = Number.NEGATIVE_INFINITY // if this pass fails
+    this.#nextFullPassMs = Number.NEGATIVE_INFINITY // so that a full pass follows if this one fails
     const ofPools = clock.nowMs() < fullPassMs ? await this.#runForChangedPools() : undefined
     if (ofPools !== undefined) this.#nextFullPassMs = fullPassMs
     const nextPassMs =
@@ -255,7 +282,11 @@ export class Reconciler {
     return Math.min(nextPassMs, clock.nowMs() + backoffMs(FOLLOW_UP, this.#followUps - 1))
   }
 
-  /** Only sends commands. The file, a reload and each drift are left to a full pass. @returns undefined if a full pass must run now */
+  /**
+   * Runs a partial pass, which only sends runtime commands for the pools that changed. Writing the
+   * configuration file, reloading and handling drift are left to a full pass.
+   * @returns when the next pass is due, or undefined if a full pass must run now
+   */
   async #runForChangedPools(): Promise<number | undefined> {
     const { control, clock } = this.#deps
     const { decisions, layout } = this
@@ -265,7 +296,8 @@ export class Reconciler {
     const loaded = control.loaded.filter(({ title }) => titles.has(title))
     const backends = loaded.map(({ title }) => nameIn(title))
     const observed = { loaded, ...(await control.observe(decisions.needsStatistics, backends)) }
-    // A server in the second backend follows the state of the one that it tracks.
+    // A server in the `.unsafe` backend tracks its counterpart in the main backend, so a command for
+    // that counterpart changes both.
     const isForeign = (key: string) =>
       !this.#commanded.has(key.replace('.unsafe/', '/')) && wasSet(key, this.#lastObserved, observed)
     if (
@@ -276,7 +308,7 @@ export class Reconciler {
     await this.#sendLimits({ workerPid: observed.workerPid, loaded: control.loaded })
     const decided = this.#decide(observed, pools)
     if (decided === undefined) return undefined
-    // Another pool can have changed while HAProxy answered.
+    // Another pool may have changed while this pass was waiting for HAProxy.
     if ([...decisions.table.changedPools].some(pool => !pools.has(pool))) this.wake()
     await this.#renewAffinity()
     const plan = planForSlots(observed, decided, layout)
@@ -306,8 +338,10 @@ export class Reconciler {
       return NEVER
     }
     const decided = this.#decide(observed)
-    if (decided === undefined) return NEVER // until this node joins; its join starts the next pass
-    if (observed.workerPid !== undefined) await this.#renewAffinity() // before a new server makes its first page
+    // Wait until this node joins the cluster, which triggers the next pass.
+    if (decided === undefined) return NEVER
+    // Before a new server serves its first page.
+    if (observed.workerPid !== undefined) await this.#renewAffinity()
     const planned = planFor(
       observed,
       decided,
@@ -322,7 +356,10 @@ export class Reconciler {
     return nextPassMs
   }
 
-  /** Lets the next passes cover only the changed pools. That needs `slots`: in another template, any line can depend on any server. */
+  /**
+   * Lets the next passes cover only the pools that changed. This requires the `slots` template, because
+   * in other templates any line can depend on any server.
+   */
   #postponeFullPass(): void {
     const { template, drift, pools } = this.layout.config
     if (template === 'slots' && drift !== 'adopt' && Object.keys(pools).length >= FULL_PASS.poolsMin)
@@ -330,8 +367,8 @@ export class Reconciler {
   }
 
   /**
-   * Sends the servers' new `maxconn` to HAProxy. These limits change each second, so they get no
-   * receipts.
+   * Sends the servers' new `maxconn` values to HAProxy. No receipts are issued, because these limits
+   * change every second.
    */
   async #sendLimits({ workerPid, loaded }: Pick<Observation, 'workerPid' | 'loaded'>): Promise<void> {
     const commands = this.limits.commands(workerPid, loaded, this.layout.config.pools)
@@ -341,7 +378,10 @@ export class Reconciler {
     })
   }
 
-  /** Keeps pages on their servers in the pools that have a deploy. The entries expire, so they get no receipts. */
+  /**
+   * Renews the affinity entries of pools that are being deployed, so that a page's later requests reach
+   * the server that served the page. The entries expire on their own, so no receipts are issued.
+   */
   async #renewAffinity(): Promise<void> {
     const { deployingPools, table } = this.decisions
     if (deployingPools.size === 0) return
@@ -352,7 +392,10 @@ export class Reconciler {
     await this.#deps.control.renewAffinity(lines)
   }
 
-  /** @param rereadsFiles whether to read maps, ACLs and certificates from the disk again */
+  /**
+   * Reads HAProxy's current state and its configuration file.
+   * @param rereadsFiles whether to also read maps, ACLs and certificates from disk again
+   */
   async #observe(rereadsFiles = false): Promise<Observation> {
     const { control } = this.#deps
     const [{ workerPid, servers }, file] = await Promise.all([
@@ -366,7 +409,8 @@ export class Reconciler {
   }
 
   /**
-   * Decides about the servers. @returns undefined while it is unknown which servers belong to members
+   * Decides the state of each server.
+   * @returns undefined as long as it is unknown which of HAProxy's servers belong to cluster members
    */
   #decide(
     observed: Pick<Observation, 'servers' | 'loaded'>,
@@ -384,8 +428,9 @@ export class Reconciler {
   }
 
   /**
-   * Applies a plan. With `balancer.drift: adopt`, changes by somebody else are not undone.
-   * @returns when the postponed parts of the plan are due, ms of the clock. May be infinite
+   * Applies a plan. With `balancer.drift: adopt`, changes that someone else made are not undone.
+   * @returns when the postponed parts of the plan are due, in milliseconds on the monotonic clock. May
+   *   be infinite.
    */
   async #apply(
     planned: Change,
@@ -401,7 +446,7 @@ export class Reconciler {
       isAltered || (!hasNewWorker && !commanded.has(subject) && wasSet(subject, previous, observed))
     const foreign = { inHaproxy, inFile: this.#isEdited(observed) }
     try {
-      // A new worker takes every server for UP until its own checks fail.
+      // A new worker assumes that every server is UP until its own health checks fail.
       if (hasNewWorker) await this.#send(healthDownCommands(previous, observed))
       const reviewed = this.drift.review(planned, foreign, this.layout, clock.nowMs())
       const { change, keepsFile, recheckAtMs } = reviewed
@@ -425,7 +470,7 @@ export class Reconciler {
       if (this.layout.hasNoPlaceForMembers && !areAllInHaproxy) this.problem ??= NO_PLACE_FOR_MEMBERS
       return recheckAtMs
     } catch (failure) {
-      this.#lastCompleted = undefined // HAProxy may have a part of the new change
+      this.#lastCompleted = undefined // the change may have been partly applied
       if (!(failure instanceof UnknownReplyError) || clock.nowMs() < this.#nextReloadForUnknownReplyMs)
         throw failure
       this.#nextReloadForUnknownReplyMs = clock.nowMs() + UNKNOWN_REPLY_SPACING_MS
@@ -437,10 +482,10 @@ export class Reconciler {
   }
 
   /**
-   * Finds the causes of a planned change. If Muster's wanted state is the same as before, the plan only
-   * corrects what somebody else has done.
-   * @returns the `author` for the receipt, and `isAltered`, which is true if somebody else has changed
-   * HAProxy's servers or configuration
+   * Determines the causes of a planned change. If Muster's desired state is the same as before, the
+   * plan only undoes what someone else did.
+   * @returns the `author` for the receipt, and `isAltered`, which is true if someone else changed
+   *   HAProxy's servers or configuration
    */
   #originOf({ text, servers, removed, plan }: Change, hasNewWorker: boolean) {
     if (this.#hasNewProgram) {
@@ -450,15 +495,19 @@ export class Reconciler {
     const last = this.#lastCompleted
     const isSame = last?.text === text && changesBetween(last.servers, servers).length === 0
     const isNothingNew = isSame && removed.length === 0
-    // A new worker does not know earlier commands, so its servers differ even if nobody changed
-    // them. But if a reload is needed, somebody else has loaded another configuration.
+    // A new worker doesn't know about earlier runtime commands, so its servers can differ even if
+    // nobody changed them. However, if the plan needs a reload, someone else must have loaded a
+    // different configuration.
     const isAltered = isNothingNew && (!hasNewWorker || plan.kind === 'reload')
     const what = isAltered ? 'changed outside Muster' : 'HAProxy was started or reloaded outside Muster'
     const causes = isNothingNew ? [{ what }] : this.#receipts.causesOfDecision
     return { author: { actor: 'muster', causes }, isAltered }
   }
 
-  /** Returns when HAProxy may be reloaded. A refused configuration has to wait longer. */
+  /**
+   * Returns the earliest time at which HAProxy may be reloaded. If HAProxy already rejected this
+   * configuration, the reload also waits for the retry delay.
+   */
   #nextReloadMs({ wanted }: Change): number {
     const allowedMs = this.#deps.clock.nowMs() + this.reloadWaitMs()
     const refused = this.#refused
@@ -475,8 +524,9 @@ export class Reconciler {
   }
 
   /**
-   * Applies the whole change, with a reload if it needs one.
-   * @returns undefined if nothing has changed. @throws if the change could not be completed
+   * Applies the whole change, and reloads HAProxy if necessary.
+   * @returns undefined if nothing changed
+   * @throws if the change could not be completed
    */
   async #applyFully(job: Job): Promise<Receipt | undefined> {
     const { change, observed, author } = job
@@ -485,7 +535,7 @@ export class Reconciler {
     const startedAtMs = this.#deps.clock.nowMs()
     const hasReceipt = this.#isFileBehind && this.#receipts.hasTold(change)
     const isFileChanged = !hasReceipt && this.#changesFile(change, observed)
-    await this.#send(commandsOf(plan)) // at once, because some servers may be about to stop
+    await this.#send(commandsOf(plan)) // before writing the file, because some servers may be about to stop
     const problem = await this.#writeFile(change.file)
     this.#deps.control.setLoaded(wanted.config)
     this.files.setLoaded(wanted.attachments ?? observed.wantedAttachments)
@@ -520,7 +570,8 @@ export class Reconciler {
     control.setLoaded(change.wanted.config)
     this.#markCompleted(change)
     this.problem = this.#problemOfSavingLoadedConfig()
-    // The reload has succeeded in any case, and the next pass checks the certificates of a new worker.
+    // Errors are ignored, because the reload already succeeded and the next pass checks the new
+    // worker's certificates again.
     await this.#replaceExpiredCertificates().catch(() => undefined)
     const work = { method: 'reload', reasons: plan.reasons, commands: linesOf(plan) } as const
     return this.#receipts.issue(author, work, change, startedAtMs)
@@ -553,16 +604,23 @@ export class Reconciler {
     this.decisions.forgetRemoved()
   }
 
-  /** @throws RuntimeSocketError, UnknownReplyError. HAProxy may have executed some commands */
+  /**
+   * Sends runtime commands to HAProxy, and remembers which servers they affect.
+   * @throws RuntimeSocketError or UnknownReplyError, in which case HAProxy may have executed some of
+   *   the commands
+   */
   async #send(commands: readonly RuntimeCommand[]): Promise<void> {
     for (const command of commands) if ('server' in command) this.#commanded.add(command.server)
     await this.#deps.control.send(commands)
     this.commandCount += commands.length
   }
 
-  // --- HAProxy's file
+  // --- HAProxy's configuration file
 
-  /** Writes the changes that still wait for a full pass. Call it after the last pass. */
+  /**
+   * Writes the changes from partial passes that aren't in the configuration file yet. Call this after
+   * the final pass.
+   */
   async flushFile(): Promise<void> {
     if (!this.#isFileBehind || this.#lastObserved === undefined) return
     const decided = { servers: this.decisions.table.snapshot(), removed: [] }
@@ -575,9 +633,9 @@ export class Reconciler {
   }
 
   /**
-   * Tells whether a change alters HAProxy's file. Muster marks servers that are down as `disabled`, and
-   * a difference only in these marks is ignored. `file` is the content with the marks, and `text` is the
-   * content without them.
+   * Returns true if a change alters HAProxy's configuration file. Muster marks servers that are down as
+   * `disabled`, but a difference in these marks alone doesn't count. The change's `file` is the content
+   * with the marks, and its `text` is the content without them.
    */
   #changesFile({ text, file }: Change, observed: Observation): boolean {
     if (observed.file === file) return false
@@ -585,7 +643,10 @@ export class Reconciler {
     return isGoneOrEdited || text !== this.#lastCompleted?.text
   }
 
-  /** If somebody else has edited the file, saves a copy of it and restores Muster's text. */
+  /**
+   * If someone else edited HAProxy's configuration file, saves a copy of the edited file and restores
+   * Muster's version.
+   */
   async #restoreFile(observed: Observation): Promise<void> {
     const { control, log } = this.#deps
     if (!this.#isEdited(observed)) return
@@ -598,7 +659,10 @@ export class Reconciler {
     await this.#writeFile(control.fileText ?? '')
   }
 
-  /** Writes the file for HAProxy's next start. If that fails, the next pass tries again. */
+  /**
+   * Writes the configuration file that HAProxy will load at its next start. A failure is returned as a
+   * problem, and the next pass tries again.
+   */
   async #writeFile(text: string): Promise<HaproxyProblem | undefined> {
     const { control, log } = this.#deps
     const problem = await problemOfWrite(
@@ -617,7 +681,10 @@ export class Reconciler {
     return notWritten('the record of what HAProxy has loaded', failure)
   }
 
-  /** Saves the members' servers for the next agent. Does nothing if the template is a built-in one. */
+  /**
+   * Saves the list of the members' servers, so that it survives a restart of the agent. Does nothing if
+   * a built-in template is used.
+   */
   async #saveServers({ servers }: Change): Promise<void> {
     if (!this.layout.hasUserTemplate) return
     const entered = servers.filter(({ decision }) => decision.targetState !== 'entering')
@@ -627,7 +694,7 @@ export class Reconciler {
   }
 
   /**
-   * Gives HAProxy new content for maps or certificates, and issues a receipt.
+   * Updates maps or certificates in the running HAProxy, and issues a receipt.
    * @returns false if the change needs a reload
    */
   async setFiles(texts: ReadonlyMap<string, string>, author: Author): Promise<boolean> {
@@ -637,7 +704,10 @@ export class Reconciler {
     return commands !== undefined
   }
 
-  /** Sends some of the commands that `Balancer.setCertificates` needs, and issues a receipt. */
+  /**
+   * Sends the next batch of the commands that `Balancer.setCertificates` needs, and issues a receipt.
+   * Returns `partly` if it has to be called again.
+   */
   async setSomeCertificates(
     { accountMap, pems }: AcmeTexts,
     author: Author,
@@ -659,11 +729,12 @@ export class Reconciler {
     if (commands.length > 0) this.#receipts.issue(EXPIRY, { method: 'runtime', commands })
   }
 
-  // --- another configuration
+  // --- changing the configuration
 
   /**
-   * Shows what a configuration would change, and whether HAProxy refuses it. Changes nothing.
-   * @param isDown HAProxy does not run. The change would only write the file for its next start
+   * Reports what a configuration would change and whether HAProxy would reject it, without applying it.
+   * @param isDown true if HAProxy isn't running, in which case the change would only write the file for
+   *   its next start
    * @throws RuntimeSocketError, TemplateError
    */
   async preview(config: CompiledConfig, isDown: boolean): Promise<Preview> {
@@ -687,11 +758,11 @@ export class Reconciler {
   }
 
   /**
-   * Activates another configuration. If it is refused, the old one stays active.
-   * @param isDown HAProxy does not run. The supervisor will start it with the new file
+   * Activates a new configuration. If HAProxy rejects it, the old configuration stays active.
+   * @param isDown true if HAProxy isn't running. The supervisor will then start it with the new file.
    * @returns undefined if there was nothing to change
    * @throws PlanStaleError, ConfigRefusedError, ReloadFailedError, BindError, TemplateError,
-   * RuntimeSocketError
+   *   RuntimeSocketError
    */
   async change(
     config: CompiledConfig,
@@ -705,7 +776,7 @@ export class Reconciler {
     if (order.expected !== undefined && order.expected !== idOf(change))
       throw new PlanStaleError(order.expected)
     if (change.plan.kind === 'reload') {
-      await control.check(change.file) // before any server is taken out of traffic
+      await control.check(change.file) // before any server is taken out of rotation
       await sleep(clock, this.reloadWaitMs(), signal)
     }
     const oldLayout = this.layout
@@ -726,7 +797,8 @@ export class Reconciler {
   }
 
   async #planConfig(config: CompiledConfig, isDown: boolean, reloadReasons: readonly string[] = []) {
-    this.#nextFullPassMs = Number.NEGATIVE_INFINITY // this decision forgets which pools have changed
+    // Force a full pass, because deciding below clears the list of changed pools.
+    this.#nextFullPassMs = Number.NEGATIVE_INFINITY
     const observed = isDown
       ? { ...NO_HAPROXY, file: await this.#deps.control.readFile() }
       : await this.#observe(true)
@@ -755,7 +827,7 @@ const NO_HAPROXY: Omit<Observation, 'file'> = {
   wantedAttachments: new Map(),
 }
 
-/** True if a server has got another administrative state or weight between two observations. */
+/** Returns true if a server's administrative state or weight changed between two observations. */
 function wasSet(
   key: string,
   before: Observation | undefined,
@@ -778,9 +850,9 @@ function notWritten(file: string, reason: string): HaproxyProblem {
 }
 
 /**
- * Returns the delay until a failed configuration is tried again, ms. HAProxy may accept a refused
- * configuration later, for example when a port is free again. Failed reloads are repeated least often,
- * because each one makes HAProxy refuse connections for 2 s.
+ * Returns how many milliseconds to wait before retrying a configuration that failed. HAProxy may accept
+ * a rejected configuration later, for example once a port is free again. Failed reloads are retried
+ * least often, because each one makes HAProxy refuse connections for 2 s.
  */
 function retryMsAfter(failure: unknown): number {
   if (failure instanceof ReloadFailedError) return 60_000

@@ -1,4 +1,7 @@
-/** Lets a visitor's share grow while the servers answer probes quickly (docs/decisions/0064). */
+/**
+ * Raises the limit on a client's share of a pool, as long as the pool's servers respond to probes
+ * quickly (docs/decisions/0064).
+ */
 import {
   type Address,
   type Clock,
@@ -14,7 +17,10 @@ import { QUICK_MS } from '../file/turns.ts'
 import type { ConnectionSample } from './connection-limits.ts'
 import { openIn } from './floods.ts'
 
-/** A pool is watched until the next sample, with this pause between two looks. */
+/**
+ * A pool is watched for `WATCH_MS`, which lasts until the next sample. In that time, its shares are
+ * checked every `PAUSE_MS`.
+ */
 const WATCH_MS = 1_000
 const PAUSE_MS = 50
 
@@ -32,7 +38,11 @@ export class RoomWatch {
     this.#deps = deps
   }
 
-  /** Asks HAProxy only while requests are open. @throws RuntimeSocketError */
+  /**
+   * Starts watching the pools in which clients have used up their shares. HAProxy is only queried while
+   * there are open requests.
+   * @throws RuntimeSocketError
+   */
   async sample(
     sample: ConnectionSample,
     servers: readonly Server[],
@@ -76,7 +86,10 @@ export class RoomWatch {
   }
 }
 
-/** Finds the server with the most open requests. A sample lacks the servers whose visitors have all left. */
+/**
+ * Finds the pool's server with the most open requests. The candidates come from `servers`, because a
+ * sample omits servers whose clients have all disconnected.
+ */
 function busiestOf(
   pool: string,
   sample: ConnectionSample,

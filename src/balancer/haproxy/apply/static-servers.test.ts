@@ -11,7 +11,10 @@ import { requestCounter } from '../drivers/queries.ts'
 
 afterEach(endAll)
 
-/** A haproxy.cfg with two backends for the same hosts, and loops for members. */
+/**
+ * A template with two backends that have static servers on the same host, and a loop over the members
+ * in each backend.
+ */
 const template = (port: number, webPort: number, apiPort: number) => `global
   httpclient.ssl.verify none
 defaults
@@ -69,12 +72,15 @@ test('a server of the template is listed once when its host joins, and drains wi
   await until(() => stateOf('one').join() === 'drain')
   const answers = () => Promise.all([1, 2, 3, 4].map(async () => (await get(made.port)).body))
   await until(async () => new Set(await answers()).size === 1)
-  const [, api] = balancer.status().pools // the same host has another server there
+  // In the `api` backend, the same host has a different server, which must not drain.
+  const [, api] = balancer.status().pools
   expect(api?.staticServers).toMatchObject([{ name: 'one', state: 'ready' }])
 
   const two = { ...other.server, name: 'two', host: 'two' }
-  balancer.setServers([{ ...member, liveness: 'withdrawn' }, two]) // its process may still stop
-  await until(() => stateOf('one').join() === 'maint') // so that its member does not wait for sticky clients
+  // The member's process may still be stopping.
+  balancer.setServers([{ ...member, liveness: 'withdrawn' }, two])
+  // The server goes into maintenance, so that its member doesn't wait for sticky clients.
+  await until(() => stateOf('one').join() === 'maint')
   balancer.setServers([{ ...member, liveness: 'left' }, two])
   await until(() => stateOf('one').join() === 'ready')
   await until(async () => new Set(await answers()).size === 2)
@@ -94,7 +100,7 @@ test('a member with the name of another server in the template gets a name of it
   expect(await readFile(made.config.configPath, 'utf8')).toContain(`server one:${server.port} `)
 })
 
-/** Starts a balancer whose only backend has these lines, and a loop for members. */
+/** Starts a load balancer whose only backend contains `lines` and a loop over the members. */
 async function balancerWith(lines: string) {
   const made = await rig({ reloadSpacingMs: 1 })
   const path = join(made.config.runDir, 'own.hbs')

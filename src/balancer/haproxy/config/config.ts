@@ -2,73 +2,95 @@ import type { Address, ProbeTarget } from '../../../base/tools/index.ts'
 import type { BalancerSettings, FrontendSettings, PoolSettings } from './schema.ts'
 import { BalancerConfigError } from './errors.ts'
 
-/** The settings of a balancer, and where it runs. */
+/** A load balancer's settings, together with facts about the host on which it runs. */
 export interface BalancerConfig extends Omit<BalancerSettings, 'template' | 'config'> {
-  /** A built-in template, or a user's file. `source` is its text, if it was already read. */
+  /**
+   * A built-in template, or the path of a custom one. `source` is the template's text, if it was
+   * already read.
+   */
   readonly template: 'slots' | 'named' | { readonly path: string; readonly source?: string | undefined }
-  /** The keys of each setting that the user has written, such as `['pools', 'web', 'sticky']`. */
+  /**
+   * The key path of each setting that the user set explicitly, such as `['pools', 'web', 'sticky']`.
+   */
   readonly writtenSettings?: readonly (readonly string[])[] | undefined
-  /** The file that HAProxy reads. */
+  /** The path of HAProxy's configuration file. */
   readonly configPath: string
-  /** The directory for HAProxy's sockets. It must be short: socket paths have a limit. */
+  /**
+   * The directory for HAProxy's sockets. Its path must be short, because the length of a socket path is
+   * limited.
+   */
   readonly runDir: string
   readonly node: { readonly name: string; readonly ip: string }
   /**
    * The certificates for `tls.hosts`, and the map for ACME challenges. The agent maintains these files.
    */
   readonly acme?: AcmeFiles | undefined
-  /** True if this balancer shares an address. Then a hash must choose the same server on all balancers. */
+  /**
+   * True if this load balancer shares a virtual IP with others. In that case, hash-based balancing must
+   * choose the same server on every load balancer.
+   */
   readonly sharesAddress?: boolean | undefined
   /** The setting `dashboard.host`. */
   readonly dashboardHost?: string | undefined
   /**
-   * The user that HAProxy's workers run as, in a chroot. Undefined if this agent cannot switch the user.
-   * The workers then run as the agent's user. `startBalancer` sets this field.
+   * The user that HAProxy's workers run as, in a chroot. Undefined if this agent can't switch users, in
+   * which case the workers run as the agent's user. `startBalancer` sets this field.
    */
   readonly workerUser?: WorkerUser | undefined
   /** True if this host can listen on IPv6. `startBalancer` sets this field. */
   readonly hasIpv6?: boolean | undefined
-  /** Minimum time between two reloads, ms. Changes within it share one reload. Default 1000. */
+  /**
+   * The minimum time between two reloads. Changes within this interval are combined into one reload.
+   * Defaults to 1000 ms.
+   */
   readonly reloadSpacingMs?: number
 }
 
 export interface AcmeFiles {
-  /** The path of the certificate for all names that have no other one. */
+  /**
+   * The path of the fallback certificate, which is served for domains that have no certificate of their
+   * own.
+   */
   readonly placeholder: string
-  /** The path of a `crt-list` with all certificates that Muster has ordered. It matches `ORDERED_LIST`. */
+  /**
+   * The path of a `crt-list` with all certificates that Muster has ordered. It matches `ORDERED_LIST`.
+   */
   readonly list: string
   /**
-   * The path of a map file for HAProxy. Its key `thumbprint` has the ACME account's thumbprint, which is
-   * the end of each response to a challenge.
+   * The path of an HAProxy map file. Its `thumbprint` key holds the ACME account's thumbprint, which
+   * forms the last part of every challenge response.
    */
   readonly accountMap: string
 }
 
-/** Tells the list of the ordered certificates from a user's own `crt-list`, which only a reload changes. */
+/**
+ * Matches the path of the `crt-list` of ACME certificates. This distinguishes it from a user's own
+ * `crt-list`, which can only be changed by a reload.
+ */
 export const ORDERED_LIST = /\/certificates\/ordered\.list$/
 
 /**
- * The name of the setting for the user's own lines. In HAProxy's file, each of these lines ends in a
- * comment that begins with this name.
+ * The name of the setting that holds custom configuration lines. In HAProxy's configuration file, each
+ * custom line ends with a comment that starts with this name.
  */
 export const EXTRA = 'balancer.extra'
 
-/** The ids of the user and the group `haproxy`. */
+/** The IDs of the `haproxy` user and group. */
 export interface WorkerUser {
   readonly uid: number
   readonly gid: number
 }
 
 /**
- * The number of retries after failed connections. Such retries are safe, because the server has not seen
- * the request. `leastconn` prefers a dead server until HAProxy takes it out, after three failures. So 30
- * retries are enough for ten servers that die together.
+ * How many times a failed connection attempt is retried. These retries are safe, because the server
+ * never saw the request. `leastconn` prefers a dead server until HAProxy takes it out of rotation after
+ * three failures, so 30 retries cover ten servers that die at the same time.
  */
 const CONNECT_RETRIES = 30
 
 /**
- * Returns the value of HAProxy's `retries`. The Lua action `muster_watch` sets a lower limit for the
- * attempts that reach a server.
+ * Returns the value for HAProxy's `retries` option. The Lua action `muster_watch` enforces a lower
+ * limit on the attempts that actually reach a server.
  */
 export function retriesOf({ retries, mode }: PoolSettings): number {
   return CONNECT_RETRIES + (mode === 'tcp' ? 0 : retries.attempts)
@@ -77,39 +99,40 @@ export function retriesOf({ retries, mode }: PoolSettings): number {
 /** Returns the values of `retry-on` for a backend whose requests may be retried `retriesMax` times. */
 export function retryOnOf({ hold }: PoolSettings, retriesMax: number): string {
   const afterDeath = retriesMax === 0 ? '' : ' empty-response'
-  const afterWait = hold.time === 0 ? '' : ' 425' // the request queue's response when a server is up again
+  // The request queue responds with 425 once a server is up again.
+  const afterWait = hold.time === 0 ? '' : ' 425'
   return `conn-failure${afterDeath}${afterWait}`
 }
 
 /**
- * A `maxconn` so high that a server never reaches it. The sum for 20,000 servers must stay below
- * `ONLY_QUEUE_CONNECTIONS`.
+ * A `maxconn` that is so high that a server never reaches it. The sum for 20,000 servers must stay
+ * below `ONLY_QUEUE_CONNECTIONS`.
  *
- * It works around a fault of HAProxy 3.2. Under load, `leastconn` sometimes overlooks a server that
- * another thread is moving, and queues the request. Only a server with a `maxconn` takes requests from
- * the queue. Without a `maxconn`, about 1 of 2,000 requests got a 503.
+ * Setting it works around a bug in HAProxy 3.2. Under load, `leastconn` sometimes overlooks a server
+ * that another thread is moving, and queues the request. Only servers with a `maxconn` take requests
+ * from the queue, so without one, about 1 in 2,000 requests got a 503.
  *
- * `slowstart` would lower any `maxconn` to 1 at first. So a pool with `slowstart` uses `random(2)`
- * instead, which takes the less busy of two random servers.
+ * Because `slowstart` initially lowers any `maxconn` to 1, a pool with `slowstart` uses `random(2)`
+ * instead, which picks the less busy of two random servers.
  */
 export const HIGH_MAXCONN = 49_000
 
 /**
- * The `maxconn` of the backup server `muster_queue`. HAProxy adds it to `be_conn_free` only while no
- * other server is up. So a very high `be_conn_free` shows that only the queue is up.
+ * The `maxconn` of the backup server `muster_queue`. HAProxy only adds it to `be_conn_free` while no
+ * other server is up, so a very high `be_conn_free` means that only the queue is up.
  */
 export const QUEUE_MAXCONN = 2_000_000_000
 export const ONLY_QUEUE_CONNECTIONS = QUEUE_MAXCONN / 2
 /**
- * The size limit of a request that HAProxy can retry. HAProxy has room for 15 KiB, and 1 KiB is
- * reserved for the headers that HAProxy adds.
+ * The size of the largest request that HAProxy can retry. HAProxy's buffer holds 15 KiB, of which 1 KiB
+ * is reserved for the headers that HAProxy adds.
  */
 export const RETRYABLE_BYTES_MAX = 14 * 1024
 
 /**
- * Returns the probe that the agent itself sends to a server. Normally this is the HTTP request of
- * HAProxy's checks. The agent only opens a TCP connection in these cases:
- * - the checks have no HTTP request, or use `expect`
+ * Builds the probe that the agent itself sends to a server. Normally this is the same HTTP request that
+ * HAProxy's health checks use. The agent falls back to a plain TCP connection if:
+ * - the health checks have no HTTP request, or use `expect`
  * - the pool uses HTTP/2, TLS or the PROXY protocol, and has no separate `check.port`
  */
 export function probeTargetOf(pool: PoolSettings | undefined, ip: string, port: number): ProbeTarget {
@@ -123,40 +146,45 @@ export function probeTargetOf(pool: PoolSettings | undefined, ip: string, port: 
 }
 
 /**
- * Returns the HTTP probe that tests whether a silent server still reacts. A TCP probe is not enough,
+ * Builds the HTTP probe that tests whether a silent server still responds. A TCP probe isn't enough,
  * because the kernel accepts connections even for a process that hangs. A server that expects TLS,
- * HTTP/2 or the PROXY protocol answers with an error, which is a reaction, too.
+ * HTTP/2 or the PROXY protocol returns an error, which also counts as a response.
  */
 export function livenessProbeOf({ check }: PoolSettings, { ip, port }: Address): ProbeTarget {
   const path = (check.port === null ? check.http : null) ?? '/'
   return { kind: 'http', ip, port, path, ...(check.host !== null && { host: check.host }) }
 }
 
-/** True if `balance` chooses the server by a hash. */
+/** Returns true if the pool's `balance` algorithm chooses servers by a hash. */
 export function hashes({ balance }: PoolSettings): boolean {
   return /^(?:source|uri|url_param|hdr|hash|rdp-cookie)/.test(balance)
 }
 
 /**
- * Returns the timeout of HAProxy's checks, ms. With outlier detection it is long, so that a busy server
- * stays up. Outlier detection then finds the servers that really hang.
+ * Returns the timeout for HAProxy's health checks, in milliseconds. If the pool uses outlier detection,
+ * the timeout is long so that a busy server stays up, and outlier detection finds the servers that
+ * really hang.
  */
 export function checkTimeoutOf({ check, mode, outliers }: PoolSettings): number {
   return mode === 'http' && outliers ? Math.max(check.timeout, LATE_CHECK_MS) : check.timeout
 }
 
 /**
- * The timeout of checks in a pool with outlier detection. It is long, because a check can wait behind
- * the requests of a busy server. It need not be longer, because visitors give up by then.
+ * The health check timeout in a pool with outlier detection. It is long because a check can be queued
+ * behind the requests of a busy server. A longer timeout wouldn't help, because clients give up by
+ * then.
  */
 const LATE_CHECK_MS = 30_000
 
-/** True if the agent's own probe is sure to be as strict as HAProxy's checks. */
+/** Returns true if the agent's own probe is guaranteed to be as strict as HAProxy's health checks. */
 export function probesLikeHaproxy(pool: PoolSettings | undefined): boolean {
   return pool === undefined || (pool.check.expect === null && speaksPlainHttp(pool))
 }
 
-/** Tells whether the agent itself can send a request to the pool's servers. */
+/**
+ * Returns true if the pool's servers accept HTTP/1 without TLS or the PROXY protocol, so that the agent
+ * can send requests to them directly.
+ */
 export function speaksPlainHttp({ protocol, server_tls, send_proxy }: PoolSettings): boolean {
   return protocol === 'h1' && server_tls === null && send_proxy === null
 }
@@ -173,8 +201,8 @@ export function queuePath({ runDir }: Pick<BalancerConfig, 'runDir'>, pool: stri
 }
 
 /**
- * Returns a frontend's name in HAProxy's file. The frontend `web` becomes `web.in` if there is also a
- * pool `web`, because HAProxy 3.3 refuses equal names.
+ * Returns a frontend's name in HAProxy's configuration file. The frontend `web` becomes `web.in` if
+ * there is also a pool called `web`, because HAProxy 3.3 rejects duplicate names.
  */
 export function frontendNameOf(name: string, { pools }: Pick<BalancerConfig, 'pools'>): string {
   return Object.hasOwn(pools, name) ? `${name}.in` : name
@@ -183,7 +211,7 @@ export function frontendNameOf(name: string, { pools }: Pick<BalancerConfig, 'po
 /** The backend for requests to `dashboard.host`. */
 export const DASHBOARD_BACKEND = 'muster-dashboard'
 
-/** The agent's socket for requests to `dashboard.host`. */
+/** Returns the path of the socket on which the agent receives requests for `dashboard.host`. */
 export function dashboardPath(config: Pick<BalancerConfig, 'runDir'>): string {
   return `${workerSocketDirectory(config)}/dashboard.sock`
 }
@@ -201,7 +229,9 @@ export function dashboardOrigin(
   return `https://${host}${httpsPortOf(frontend)}`
 }
 
-/** Returns the port for a URL: `:8443`, or nothing for 443. */
+/**
+ * Returns the port part of the frontend's HTTPS URL, such as `:8443`, or an empty string for port 443.
+ */
 export function httpsPortOf(frontend: FrontendSettings | undefined): string {
   const port = /:(\d+)(?: |$)/.exec(frontend?.tls?.bind[0] ?? '')?.[1] ?? '443'
   return port === '443' ? '' : `:${port}`
@@ -212,49 +242,67 @@ export function luaPath({ runDir }: Pick<BalancerConfig, 'runDir'>): string {
   return `${runDir}/haproxy.lua`
 }
 
-/** Returns the path of the map with the pools in maintenance. */
+/** Returns the path of the map file that lists the pools in maintenance mode. */
 export function maintenancePath({ runDir }: Pick<BalancerConfig, 'runDir'>): string {
   return `${runDir}/maintenance.map`
 }
 
-/** The stick table for a pool's `rate_limit` has this name, followed by that of the pool. */
+/** The prefix for the name of a pool's `rate_limit` stick table. The pool's name is appended to it. */
 export const RATE_TABLE = 'muster-rate.'
 
-/** The section of HAProxy's file that takes Muster's own requests. */
+/**
+ * The name of the section in HAProxy's configuration that receives the requests Muster itself sends.
+ */
 export const OWN_REQUESTS = 'muster-own-requests'
 
-/** The stick table with the connections of each visitor's address. */
+/** The stick table that counts the connections from each client address. */
 export const VISITORS_TABLE = 'muster-visitors'
-/** The stick table that counts the open requests of each address that shares connections. */
+/**
+ * The stick table that counts open requests for each client address that sends several requests over
+ * one connection.
+ */
 export const STREAMS_TABLE = 'muster-streams'
-/** The stick table that counts the unanswered requests of each visitor in each pool. */
+/**
+ * The stick table that counts, for each client and pool, the requests that are still waiting for a
+ * response.
+ */
 export const TURNS_TABLE = 'muster-turns'
-/** The stick table of the visitors who have blocked a server. */
+/** The stick table that lists the clients that have blocked a server. */
 export const LIMITED_TABLE = 'muster-limited'
-/** The stick table whose only entry counts the connections that Muster's own limit has refused. */
+/**
+ * The stick table that counts, in a single entry, the connections that were refused because of Muster's
+ * own connection limit.
+ */
 export const REFUSED_TABLE = 'muster-refused'
-/** The stick table that leads a page's requests to its server during a deploy. */
+/**
+ * The stick table that is used during a deploy to send a page's requests to the server that served the
+ * page.
+ */
 export const AFFINITY_TABLE = 'muster-affinity'
 
-/** The root directory of HAProxy's workers. */
+/** Returns the directory that HAProxy's workers use as their chroot. */
 export function chrootOf({ runDir }: Pick<BalancerConfig, 'runDir'>): string {
   return `${runDir}/chroot`
 }
 
 /**
- * The directory of the sockets that HAProxy's workers connect to. The same path is valid inside and
- * outside the chroot.
+ * Returns the directory of the sockets that HAProxy's workers connect to. The same path is valid both
+ * inside and outside the chroot.
  */
 export function workerSocketDirectory({ runDir }: Pick<BalancerConfig, 'runDir'>): string {
   return `${runDir}/haproxy`
 }
 
 /**
- * The length limit of a socket's path. Linux allows 108 bytes, but HAProxy adds a suffix while it binds.
+ * The maximum length of a socket path. Linux allows 108 bytes, but HAProxy temporarily adds a suffix
+ * while it binds the socket.
  */
 export const SOCKET_PATH_BYTES_MAX = 96
 
-/** @throws BalancerConfigError if `runDir` is too long, or has a character HAProxy refuses */
+/**
+ * Asserts that HAProxy can create its sockets in `runDir`.
+ * @throws BalancerConfigError if `runDir` is too long, or contains a character that HAProxy rejects
+ */
 export function assertRunDir({ runDir }: BalancerConfig): void {
   const { peers } = socketPaths({ runDir }) // the longest path
   if (Buffer.byteLength(peers) > SOCKET_PATH_BYTES_MAX)
@@ -276,7 +324,9 @@ export function socketPaths({ runDir }: Pick<BalancerConfig, 'runDir'>) {
   }
 }
 
-/** Returns the text after each `bind` of a frontend: an address and its parameters. */
+/**
+ * Returns the arguments of each of a frontend's `bind` lines: an address, followed by its parameters.
+ */
 export function bindsOf(frontend: FrontendSettings, config: BalancerConfig): readonly string[] {
   const { bind, tls, mode, accept_proxy } = frontend
   const proxy = accept_proxy ? ' accept-proxy' : ''
@@ -290,14 +340,15 @@ export function bindsOf(frontend: FrontendSettings, config: BalancerConfig): rea
   ].flatMap(line => {
     const [ipv6] = ipv6BindsOf(line, config)
     if (ipv6 === undefined) return [line]
-    // HAProxy loads the certificates once for each line, and needs 1.5 s for 500.
+    // Put both addresses on one line, because HAProxy loads the certificates once per `bind` line,
+    // which takes 1.5 s for 500 certificates.
     return ordered !== '' && line.includes(ordered) ? [`${line.split(' ')[0]},${ipv6}`] : [line, ipv6]
   })
 }
 
 /**
- * Returns the IPv6 counterpart of a `bind`: `[::]:80 v6only` for `:80`. Returns none if the user has
- * already configured an IPv6 address with that port.
+ * Returns the IPv6 counterpart of a `bind` line, such as `[::]:80 v6only` for `:80`. The result is
+ * empty if the user already configured an IPv6 address with that port.
  */
 function ipv6BindsOf(bind: string, { hasIpv6, frontends }: BalancerConfig): string[] {
   const [, port, parameters = ''] = /^\*?:(\d+)( .*)?$/.exec(bind) ?? []
@@ -307,7 +358,7 @@ function ipv6BindsOf(bind: string, { hasIpv6, frontends }: BalancerConfig): stri
   return isTaken ? [] : [`[::]:${port} v6only${parameters}`]
 }
 
-/** Returns the parameters of a `bind` line for the certificates that Muster orders. */
+/** Returns the `bind` parameters that load the certificates Muster obtains through ACME. */
 export function orderedOptions({ acme }: BalancerConfig): string {
   return acme === undefined ? '' : ` crt ${acme.placeholder} crt-list ${acme.list}`
 }

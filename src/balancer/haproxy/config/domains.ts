@@ -1,4 +1,4 @@
-/** Turns the setting `domains` of pools into routes and certificates of a frontend. */
+/** Turns each pool's `domains` setting into routes and certificates for a frontend. */
 import { hostOf, PLAIN, PUBLIC_HOST, splitDomain } from '../../../base/tools/index.ts'
 
 interface Frontend {
@@ -9,7 +9,7 @@ interface Frontend {
   readonly tls: { readonly hosts: string[] } | null
 }
 
-/** The host names of a pool. */
+/** The settings that list a pool's domains. */
 export interface DomainSettings {
   readonly domains: readonly string[] | null
   readonly redirect_from: readonly string[] | null
@@ -17,7 +17,7 @@ export interface DomainSettings {
 
 type Pools = Readonly<Record<string, DomainSettings>>
 
-/** Returns the names by which visitors find these pools, in order. */
+/** Returns the public domains under which clients reach these pools, sorted and without duplicates. */
 export function hostNamesOf(
   pools: Readonly<
     Record<
@@ -39,16 +39,19 @@ export function httpsDomainsOf(pools: Pools): string[] {
   return [...new Set(all.map(splitDomain).flatMap(({ host, isHttps }) => (isHttps ? host : [])))]
 }
 
-/** Returns the frontend that gets the domains, with its name. It is the first one that takes plain HTTP. */
+/**
+ * Finds the frontend that serves the pools' domains, which is the first one that accepts plain HTTP.
+ * Returns its name and its settings.
+ */
 export function domainsFrontendOf<F extends Frontend>(frontends: Readonly<Record<string, F>>) {
   return Object.entries(frontends).find(([, { bind, mode }]) => bind.length > 0 && mode !== 'tcp')
 }
 
 /**
- * Adds the domains of all pools to their frontend. Its own routes come first, so that they can take paths
- * of a domain.
- * @param noTls the default settings of `tls`
- * @param report is called for each name that has two pools
+ * Returns the frontends with routes and certificates added for the domains of all pools. The frontend's
+ * explicit routes stay first, so that they can override individual paths of a domain.
+ * @param noTls the default `tls` settings, for a frontend that has none
+ * @param report called for each conflict, such as a domain that two pools claim
  */
 export function withDomains<F extends Frontend>(
   frontends: Readonly<Record<string, F>>,
@@ -81,7 +84,8 @@ export function withDomains<F extends Frontend>(
       )
     owners.set(host + path, owner)
   }
-  // The first route that fits is used, so the narrowest name comes first, and of one name the longest path.
+  // HAProxy uses the first matching route, so sort the most specific domains first, and the longest
+  // paths first within a domain.
   const widthOf = (host: string) => (host.startsWith('*') ? 1_000 - host.length : 0)
   const routes = claims
     .filter(({ host, path }) => host + path !== '*')

@@ -1,16 +1,13 @@
 import { messageOf, MusterError } from '../../../base/tools/index.ts'
 
-/**
- * Says what is wrong, for example why a configuration is not active or a file cannot be
- * written.
- */
+/** Describes a problem, for example why a configuration isn't active or why a file can't be written. */
 export interface HaproxyProblem {
   /** A stable code, such as `ENOSPC`. Empty if there is none. */
   readonly code: string
   readonly message: string
 }
 
-/** Turns anything that was thrown into a code and a message. */
+/** Converts any thrown value to a code and a message. */
 export function problemOf(failure: unknown): HaproxyProblem {
   const code = (failure as { readonly code?: unknown } | undefined)?.code
   return { code: typeof code === 'string' ? code : '', message: messageOf(failure) }
@@ -35,7 +32,7 @@ export class HaproxyTooOldError extends MusterError {
   }
 }
 
-/** HAProxy's check has refused the new file. The previous one stays active. */
+/** HAProxy's configuration check rejected the new file. The previous configuration stays active. */
 export class ConfigRefusedError extends MusterError {
   readonly code = 'BALANCER_CONFIG_REFUSED'
   /** @param message HAProxy's error message */
@@ -47,22 +44,22 @@ export class ConfigRefusedError extends MusterError {
   }
 }
 
-/** A template is invalid or cannot be used. The previous configuration still serves. */
+/** A template is invalid or can't be used. The previous configuration stays active. */
 export class TemplateError extends MusterError {
   readonly code = 'BALANCER_TEMPLATE'
 }
 
-/** HAProxy cannot use a value of the configuration. Nothing was started. */
+/** The configuration contains a value that HAProxy can't use. Nothing was started. */
 export class BalancerConfigError extends MusterError {
   readonly code = 'BALANCER_CONFIG'
 }
 
-/** HAProxy's socket did not answer. HAProxy may have executed some of the commands. */
+/** HAProxy's runtime socket didn't respond. HAProxy may have executed some of the commands. */
 export class RuntimeSocketError extends MusterError {
   readonly code = 'BALANCER_RUNTIME_SOCKET'
 }
 
-/** A reload has failed. The old worker still serves with the old configuration. */
+/** A reload failed. The old worker keeps serving requests with the old configuration. */
 export class ReloadFailedError extends MusterError {
   readonly code = 'BALANCER_RELOAD_FAILED'
 }
@@ -94,7 +91,9 @@ export class BindError extends MusterError {
   }
 }
 
-/** The operator has confirmed a plan, but the files or HAProxy have changed since. Nothing was done. */
+/**
+ * The operator confirmed a plan, but the files or HAProxy changed in the meantime. Nothing was applied.
+ */
 export class PlanStaleError extends MusterError {
   readonly code = 'BALANCER_PLAN_STALE'
   constructor(id: string) {

@@ -1,6 +1,7 @@
 /**
- * The settings of a pool that decide which requests reach its servers, and what a response gets on its way back.
- * In an application's file, they are keys of the service. `file/protections.ts` makes HAProxy's lines from them.
+ * Defines the pool settings that control which requests reach the servers, and how responses are
+ * modified on the way back. In `muster.yaml`, these are settings of a service. `file/protections.ts`
+ * generates HAProxy's configuration lines from them.
  */
 import { hostOf, isDomain, PLAIN } from '../../../base/tools/index.ts'
 import * as z from 'zod'
@@ -86,7 +87,10 @@ export const PROTECTION_KEYS = {
   ),
 }
 
-/** The switch for the lines of `file/turns.ts`. In an application's file, it is a key of the service, too. */
+/**
+ * The `client_limits` setting, which turns the per-client request limits of `file/turns.ts` on or off.
+ * In `muster.yaml`, it is also a setting of a service.
+ */
 export const visitorLimits = flag
   .default(true)
   .describe(
@@ -95,20 +99,20 @@ export const visitorLimits = flag
 
 type Protections = z.output<z.ZodObject<typeof PROTECTION_KEYS>>
 
-/** Returns the names of the protections that a pool has. */
+/** Returns the names of the protections that are enabled for a pool. */
 export function protectionsOf(pool: Protections): (keyof Protections)[] {
   const keys = Object.keys(PROTECTION_KEYS) as (keyof Protections)[]
   return keys.filter(key => pool[key] !== null && pool[key] !== false)
 }
 
-/** True if the pool refuses some visitors or requests. */
+/** Returns true if the pool has a protection that rejects some clients or requests. */
 export function isClosed(pool: Protections | undefined): boolean {
   return Boolean(pool?.basic_auth ?? pool?.ip_allow_list ?? pool?.rate_limit ?? pool?.max_request_body)
 }
 
 /**
- * Reports the protections that cannot work in this pool.
- * @param front how requests reach the balancer
+ * Reports the protections that can't work with this pool's other settings.
+ * @param front how requests reach the load balancer
  */
 export function checkProtections(
   pool: Protections & DomainSettings & { readonly mode: string; readonly protocol: string },

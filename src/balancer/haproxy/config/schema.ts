@@ -1,4 +1,7 @@
-/** The section `balancer` of `muster.yaml`. Durations are parsed to milliseconds. */
+/**
+ * The schema of the `balancer` section of the agent's configuration. Durations are parsed to
+ * milliseconds.
+ */
 import * as z from 'zod'
 import {
   hintFor,
@@ -42,7 +45,7 @@ const STATUSES_RULE = 'must be an HTTP status such as 200, or several such as 20
 const check = section({
   tcp: z
     .literal(true, 'must be true')
-    .optional() // no effect: it is the default
+    .optional() // setting this has no effect, because a TCP check is the default
     .describe("Checks only that the server's port is open. This is the default."),
   http: orNull(text.regex(/^\/[!$-&(-[\]-~\xa1-\xff]*$/, 'must be a path such as /health')).describe(
     'The path for an HTTP [health check](../guides/health-checks.md). A server is healthy if it answers a GET request for this path with a status from 200 to 399.',
@@ -94,14 +97,18 @@ const cookieKey = text.regex(
   'must contain only letters, digits, dots, underscores and hyphens',
 )
 const headerName = text.regex(/^[A-Za-z0-9_-]{1,64}$/, 'must be a valid header name')
-/** Identifies a client by its address (`source`), by a header, or else by a cookie. */
+/**
+ * How sticky sessions identify a client: by IP address (`source`), by a header, or otherwise by a
+ * cookie.
+ */
 type Sticky = Partial<Record<'cookie' | 'key' | 'header', string | undefined>> & { source?: true }
 const sticky = z
   .union(
     [
       z
         .enum(['cookie', 'source'])
-        .transform(kind => (kind === 'source' ? { source: true as const } : {})), // {}: by a cookie
+        // An empty object means a cookie with default settings.
+        .transform(kind => (kind === 'source' ? { source: true as const } : {})),
       settings({
         cookie: cookieName
           .optional()
@@ -118,12 +125,15 @@ const sticky = z
     ],
     'must be "cookie", "source", a map with "cookie" and "key", or a map with "header"',
   )
-  .transform((given): Sticky => given) // one type for all forms
+  .transform((given): Sticky => given) // gives all accepted forms the same type
 
 const BALANCE =
   /^(?:leastconn|roundrobin|static-rr|random|first|source|uri|url_param|hdr|hash|rdp-cookie)(?:[ (][A-Za-z0-9_.,() -]*)?$/
 
-/** Hosts get the list in one entry of the shared state. That leaves room for about 50 IPv4 addresses. */
+/**
+ * The length is limited because the list is sent to other hosts in a single entry of the shared state,
+ * which has room for about 50 IPv4 addresses.
+ */
 const allowedServers = networks.refine(
   list => list.join().length <= 700,
   'is too long; list networks such as 10.0.1.0/24 instead of single addresses',
@@ -139,7 +149,7 @@ export const domains = listOf(
     ),
 )
 
-/** A pool of servers for the same requests. */
+/** A pool of servers that can handle the same requests. */
 const pool = settings({
   domains: orNull(domains).describe(
     'The domains that this pool serves. Every domain gets a route in the first frontend, a certificate, and a redirect to HTTPS. Write `http://NAME` to get only the route, or `"*"` to serve all domains that no other pool serves. `NAME/api` matches only that path and the paths below it, and the servers still receive the full path.',
@@ -152,7 +162,7 @@ const pool = settings({
   allow_servers: orNull(allowedServers).describe(
     "The IP addresses or networks that may serve this pool. Members with any other address get no requests, and are also ignored for the pool's replicas and deploys (see [Keys](../guides/keys.md#limit-what-a-member-may-do)). Default: all addresses.",
   ),
-  // A member can set another port with the tag `port`.
+  // A member can override this port with its `port` tag.
   port: port
     .default(3000)
     .describe(
@@ -257,7 +267,10 @@ const pool = settings({
     ),
 })
 
-/** The text after HAProxy's `bind`: an address and its parameters, without a line end. */
+/**
+ * Matches the arguments of HAProxy's `bind` directive: an address and its parameters, without a line
+ * break.
+ */
 const BIND = /^(?:\*|[^\s:"'\\#]+|\[[0-9a-fA-F:.]+\])?:\d{1,5}(?: [A-Za-z0-9_.:@/,=+ -]{1,400})?$/
 const binds = listOf(
   'must be an address such as :80',
@@ -273,7 +286,10 @@ const publicHost = line
     'must be a domain in ASCII and without https://, such as www.example.org or *.example.org',
   )
   .transform(name => name.toLowerCase())
-/** The limit of `tls.hosts` and `domains` in one frontend. With so many, a reload takes 3 s, and a worker 45 MB. */
+/**
+ * The maximum number of domains in one frontend, from `tls.hosts` and `domains` together. At this
+ * limit, a reload takes 3 s and a worker uses 45 MB.
+ */
 const HOSTS_MAX = 1_000
 
 const routeSettings = settings({
@@ -350,7 +366,7 @@ const frontend = settings({
 
 const COUNTER_IS_TAKEN = 'Muster uses track-sc1 and track-sc2 itself; use track-sc0 instead'
 const LINES_RULE = 'must be a line of HAProxy configuration, a list of lines, or a multi-line string'
-/** Lines for a section of HAProxy's file. HAProxy itself checks them. */
+/** Custom lines for a section of HAProxy's configuration. Their syntax is left for HAProxy to check. */
 const extraLines = z
   .union([text, z.array(text)], LINES_RULE)
   .transform((given, context) => {
@@ -365,8 +381,8 @@ const extraLines = z
   .prefault([])
 
 /**
- * The keys of the section `balancer` that are about HAProxy. The module `config` adds the keys of other
- * modules.
+ * The HAProxy-related keys of the `balancer` section. The `config` module adds the keys that belong to
+ * other modules.
  */
 export const BALANCER_KEYS = {
   template: z
@@ -409,7 +425,7 @@ export const BALANCER_KEYS = {
       'The number of proxies that a request passes through before it reaches the load balancer, including one that sends the PROXY protocol. All of them must be in `trusted_proxies`.',
     ),
   frontends: mapOf(frontend).optional(),
-  // Without settings, as in `web:`, a pool is null.
+  // A pool without settings, such as a bare `web:`, is null in YAML.
   pools: mapOf(pool.or(z.null().transform(() => pool.parse({})))).optional(),
   labels: section({
     hosts: orNull(
@@ -501,7 +517,8 @@ export function completeBalancer<All extends Given>(given: All, context: z.Refin
   const modes = modesOf(given)
   const pools = given.pools ?? {}
   const [firstPool = DEFAULT_POOL] = Object.keys(pools)
-  // An empty list of pools, and pools with `domains`, need no pool for all other requests.
+  // The frontend needs no default pool if `pools` is explicitly empty, or if pools are chosen by their
+  // `domains`.
   const isByDomains = Object.values(pools).some(({ domains }) => domains !== null)
   const needsPool = !isByDomains && (given.pools === undefined || Object.keys(pools).length > 0)
   const http = frontend.parse({ bind: ':80', pool: needsPool ? firstPool : undefined })
@@ -512,7 +529,7 @@ export function completeBalancer<All extends Given>(given: All, context: z.Refin
     noTls,
     report,
   )
-  // Without `pools`, each pool that a frontend names has default settings.
+  // If `pools` is omitted, every pool that a frontend refers to is created with default settings.
   const usedNames = new Set(Object.values(frontends).flatMap(poolsOf))
   const names = given.pools === undefined ? [...usedNames] : Object.keys(pools)
   checkAddresses(frontends, report)
@@ -552,7 +569,8 @@ export function completeBalancer<All extends Given>(given: All, context: z.Refin
   }
   for (const [name, settings] of poolEntries) checkProtections(settings, front, reportIn('pools', name))
   const completePools = Object.fromEntries(poolEntries)
-  // Members can announce a pool named `constructor`. Without a prototype, it is not found here.
+  // Remove the prototype, so that looking up a pool that a member announced as `constructor` doesn't
+  // find an inherited property.
   Object.setPrototypeOf(completePools, null)
   const defaultPlainPool = names.includes(DEFAULT_POOL) ? DEFAULT_POOL : (names[0] ?? DEFAULT_POOL)
   return {
@@ -572,8 +590,8 @@ export type PoolSettings = BalancerSettings['pools'][string]
 const DEFAULT_POOL = 'web'
 
 /**
- * Finds the mode of each pool. A pool without its own `mode` takes it from the first frontend that uses
- * the pool and has a `mode`.
+ * Determines the mode of each pool. A pool without a `mode` inherits it from the first frontend that
+ * uses the pool and sets a `mode`.
  */
 function modesOf({ pools = {}, frontends = {} }: Given): Map<string, Mode> {
   const modes = new Map<string, Mode>()
@@ -588,7 +606,7 @@ type GivenFrontend = z.output<typeof frontend>
 
 /**
  * Gives each frontend with `tls.hosts` a default `bind` (`:80`) and a default pool. Port 80 is needed
- * because the certificate authority validates the host names there.
+ * because the certificate authority connects to it to validate the domains.
  */
 function withHttpsDefaults(
   frontends: Readonly<Record<string, GivenFrontend>>,
@@ -641,8 +659,8 @@ function checkAddresses(
 }
 
 /**
- * The path `/`, which matches every request. It is empty here, because the schema removes a trailing
- * slash.
+ * The path `/`, which matches every request. It appears as an empty string because the schema strips
+ * trailing slashes.
  */
 const ROOT = ''
 
@@ -706,8 +724,8 @@ function completeFrontend(
 const HOUR_MS = 3_600_000
 const HOLD_MS_MAX = 600_000
 /**
- * The minimum gap between `hold.time` and the longer `timeouts.server`. A waiting request must get its
- * response before HAProxy ends it at `timeouts.server`.
+ * How much shorter `hold.time` must be than `timeouts.server`. A waiting request has to get its
+ * response before HAProxy aborts it at `timeouts.server`.
  */
 const HOLD_SPARE_MS = 500
 
@@ -739,7 +757,8 @@ function completePool(
         ? '"command" is missing. You can only omit it if the pool\'s servers come from swarm, nomad or kubernetes, or from consul with nomad_job'
         : `needs "command", because the pool has several orchestrators: ${orchestrators.join(', ')}`,
     )
-  // Connections to databases or mail servers are often silent for a long time.
+  // The default timeout is long in TCP mode, because connections to databases or mail servers are often
+  // idle for a long time.
   const serverMs = given.timeouts.server ?? (isTcp ? HOUR_MS : 30_000)
   const holdMsMax = isTcp ? 0 : Math.max(0, Math.min(HOLD_MS_MAX, serverMs - HOLD_SPARE_MS))
   if (!isTcp && (hold.time ?? 0) > holdMsMax)
@@ -761,7 +780,7 @@ function completePool(
   }
 }
 
-/** Reports settings that need HTTP requests. In mode tcp HAProxy sees only connections. */
+/** Reports settings that only work with HTTP, because HAProxy doesn't parse requests in TCP mode. */
 function checkTcp(given: z.output<typeof pool>, report: ReportProblem): void {
   const { sticky, hold, retries, balance } = given
   if (sticky !== null && sticky.source === undefined) report(['sticky'], 'must be "source" in TCP mode')

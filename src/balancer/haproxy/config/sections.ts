@@ -1,4 +1,4 @@
-/** The keywords that begin a section of HAProxy's file. */
+/** The keywords that start a section in HAProxy's configuration file. */
 export const SECTIONS: ReadonlySet<string> = new Set(
   (
     'global defaults frontend backend listen peers resolvers userlist program mailers cache http-errors ' +

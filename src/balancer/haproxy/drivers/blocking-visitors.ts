@@ -1,6 +1,7 @@
 /**
- * Frees a server whose workers all wait for one visitor, who sends his uploads or reads his responses slowly.
- * HAProxy's rules cannot tell him from a slow phone. The difference is that the server answers nobody else.
+ * Frees a server whose workers are all tied up by one client that uploads or downloads slowly.
+ * HAProxy's rules can't distinguish such a client from a phone on a slow connection. What gives it away
+ * is that the server stops responding to everyone else.
  */
 import { canonicalIp, groupBy, ipToBytes, networkTest, sumOf } from '../../../base/tools/index.ts'
 import { poolOf } from '../../pool/index.ts'
@@ -15,29 +16,38 @@ import {
 } from '../runtime/statistics.ts'
 import type { RuntimeSession } from './runtime-socket.ts'
 
-/** A visitor in a pool, as the stick tables of `turns.ts` have him. */
+/** A client's address and a pool, which together form a key in the stick tables of `turns.ts`. */
 export interface PoolVisitor {
   readonly address: string
   readonly pool: string
 }
 
-/** One slow request is an ordinary visitor, even if the server has only one worker. */
+/**
+ * The minimum number of slow requests for a client to count as blocking a server. A single slow request
+ * is normal, even if the server has only one worker.
+ */
 const SLOW_MIN = 2
-/** Only the visitors with the most open requests are looked at. */
+/** How many clients are examined, starting with the client that has the most open requests. */
 const SUSPECTS_MAX = 5
 
-/** The requests that block a server, and the keys of their visitor. No key if he is not known for certain. */
+/**
+ * The requests that block a server, and the stick table keys of the client that sent them. `keys` is
+ * empty if the client can't be identified with certainty.
+ */
 interface Blocker {
   readonly sessions: readonly Session[]
   readonly keys: readonly string[]
 }
 
 /**
- * Ends the requests of the visitor who has the most slow ones, and limits him to one request in that pool.
- * HAProxy 2.6 closes a download only when the client has taken its buffer, or after `timeout client`.
- * @param silent the servers that have stopped answering, as `backend/server`
- * @param proxies the trusted networks. Their sessions do not show the visitor, so all slow ones end
- * @returns the pools in which requests were ended, each with the visitor who is now limited, if there is one
+ * Aborts the requests of the client that has the most slow requests, and limits that client to one
+ * request at a time in the pool. HAProxy 2.6 only closes a download once the client has read the
+ * buffered data, or after `timeout client`.
+ * @param silent the servers that stopped responding, as `backend/server`
+ * @param proxies the trusted proxies' networks. A session from a proxy doesn't reveal the client, so
+ *   all slow sessions from proxies are aborted.
+ * @returns the pools in which requests were aborted, each with the address of the client that is now
+ *   limited, if any
  * @throws RuntimeSocketError
  */
 export async function limitBlockingVisitors(
@@ -50,7 +60,8 @@ export async function limitBlockingVisitors(
   const earlier = await readSessions()
   if (earlier.filter(isSlow).length < SLOW_MIN) return []
   const entries = parseVisitors(await haproxy.command(`show table ${TURNS_TABLE} data.conn_cur gt 0`))
-  // Only a session that was open before and after is certainly counted in the table.
+  // A session is only certain to be counted in the stick table if it was open both before and after the
+  // table was read.
   const ids = new Set(earlier.map(({ id }) => id))
   const sessions = (await readSessions()).filter(({ id }) => ids.has(id))
   const freed = []
@@ -69,6 +80,7 @@ export interface LimitedVisitor extends PoolVisitor {
   readonly offence: keyof typeof OFFENCES
 }
 
+/** Limits a client by adding its stick table key to `LIMITED_TABLE`, together with the reason. */
 export async function limit(
   haproxy: RuntimeSession,
   key: string,
@@ -86,11 +98,11 @@ export async function limitedVisitors(haproxy: RuntimeSession): Promise<LimitedV
 
 export interface Flooder {
   readonly key: string
-  /** The open requests, without WebSockets and event streams. */
+  /** The number of open requests, excluding WebSockets and event streams. */
   readonly open: number
 }
 
-/** Lists the visitors who have the most open requests, and are not limited yet. */
+/** Lists the clients that have the most open requests and aren't limited yet. */
 export async function flooders(haproxy: RuntimeSession): Promise<Flooder[]> {
   const show = async (table: string) => tableRows(await haproxy.command(`show table ${table}`))
   const limited = (await show(LIMITED_TABLE)).map(({ key }) => key)
@@ -101,20 +113,25 @@ export async function flooders(haproxy: RuntimeSession): Promise<Flooder[]> {
     .slice(0, SUSPECTS_MAX)
 }
 
-/** Reads a key of the stick tables of `turns.ts`. */
+/** Parses a key from the stick tables of `turns.ts`, which starts with `address@pool`. */
 export function poolVisitorOf(key: string): PoolVisitor {
   const [address = '', pool = ''] = key.split('@')
   return { address, pool }
 }
 
-/** @param entries the rows of the pool's visitors who have open requests */
+/**
+ * Finds the client whose slow requests block a pool's servers. Returns undefined if there is no such
+ * client.
+ * @param entries the stick table rows of the pool's clients that have open requests
+ */
 function blockerOf(
   sessions: readonly Session[],
   entries: readonly Visitor[],
   isProxy: (ip: string) => boolean,
 ): Blocker | undefined {
   const longCount = sessions.filter(({ kind }) => kind !== undefined).length
-  // A server with many other long sessions has no small number of workers. It is silent for another reason.
+  // Slow sessions must make up at least half of the long-running sessions. A server that handles many
+  // other long sessions isn't short of workers, so it must be silent for another reason.
   const blocks = (slowCount: number) => slowCount >= SLOW_MIN && 2 * slowCount >= longCount
   const suspects = [...groupBy(entries, ({ address: key }) => poolVisitorOf(key).address)]
     .sort(([, a], [, b]) => openIn(b) - openIn(a))
@@ -127,7 +144,8 @@ function blockerOf(
     )
     const slow = direct.filter(isSlow)
     if (blocks(slow.length)) return { sessions: direct, keys: keysOf(own, slow) }
-    // Behind a proxy, only those slow sessions are certainly his for which the others have too few requests.
+    // Sessions from a proxy don't reveal the client. Only attribute to this client the slow sessions
+    // that the other clients' open requests can't account for.
     const others = entries.filter(entry => !own.includes(entry))
     const uploadCount = proxied.filter(isUpload).length - openIn(others.filter(hasUploadKey))
     if (blocks(Math.max(uploadCount, proxied.length - openIn(others))))
@@ -137,7 +155,10 @@ function blockerOf(
   return mayBeOfOne ? { sessions: proxied, keys: [] } : undefined
 }
 
-/** Returns the keys to limit. A visitor who has only slow uploads still gets his pages. */
+/**
+ * Returns the stick table keys to limit. If a client's only slow requests are uploads, only its uploads
+ * are limited, so that it can still load pages.
+ */
 function keysOf(own: readonly Visitor[], slow: readonly Session[]): string[] {
   const uploads = slow.every(isUpload) ? own.filter(hasUploadKey) : []
   return (uploads.length > 0 ? uploads : own).map(({ address: key }) => key)
@@ -149,7 +170,10 @@ export const isUploadKey = (key: string) => key.split('@')[2] === 'upload'
 const hasUploadKey = ({ address: key }: Visitor) => isUploadKey(key)
 const openIn = (entries: readonly Visitor[]) => sumOf(entries, 'connections')
 
-/** Returns the bytes of an IPv4 address, or of an IPv6 /64 network. */
+/**
+ * Returns a string that identifies a client's network: the whole address for IPv4, or the /64 prefix
+ * for IPv6.
+ */
 export function networkOf(address: string): string | undefined {
   return ipToBytes(canonicalIp(address) ?? '')
     ?.subarray(0, 8)

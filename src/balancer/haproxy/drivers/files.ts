@@ -35,25 +35,34 @@ import { LUA_SCRIPT } from '../file/lua.ts'
 import { mapFilesOf } from '../file/name-maps.ts'
 
 /**
- * The read limit for one file. For a larger file, Muster compares only these first bytes, the size and
- * the mtime.
+ * The maximum number of bytes to read from one file. To detect changes in a larger file, Muster
+ * compares only these first bytes, the size and the mtime.
  */
 const BYTES_MAX = 4 << 20
 const CERTIFICATES_PER_DIRECTORY_MAX = 256
 
-/** Reads these files. Leaves out unreadable files, because `haproxy -c` reports them. */
+/**
+ * Reads the files that HAProxy's configuration refers to. Unreadable files are skipped, because
+ * `haproxy -c` reports them.
+ */
 export async function readAttachments(references: readonly Reference[]): Promise<Attachments> {
   const found = await Promise.all(references.map(readReference))
   return new Map(found.flat())
 }
 
-/** Reads the certificates that a `crt-list` of Muster names. Leaves out unreadable files. */
+/**
+ * Reads the certificates that are listed in a `crt-list` written by Muster. Unreadable files are
+ * skipped.
+ */
 export async function readListedCertificates(list: string): Promise<Attachments> {
   const paths = (await readFile(list, 'utf8').catch(() => '')).split('\n').filter(path => path !== '')
   return await readAttachments(paths.map(path => ({ kind: 'certificate', path })))
 }
 
-/** The flags for reading a file. Without O_NONBLOCK, opening a pipe could block a thread of Node.js for ever. */
+/**
+ * The flags for opening a file to read it. Without O_NONBLOCK, opening a named pipe could block a
+ * Node.js thread forever.
+ */
 const READ = constants.O_RDONLY | constants.O_NONBLOCK
 
 async function readReference({ kind, path }: Reference): Promise<[string, Attachment][]> {
@@ -62,7 +71,8 @@ async function readReference({ kind, path }: Reference): Promise<[string, Attach
     const status = await file.stat()
     if (status.isDirectory()) return kind === 'certificate' ? await readDirectory(path) : []
     if (!status.isFile()) return []
-    const usableKind = fitsInCommand(path) ? kind : 'other' // `other` is updated by reloads only
+    // Files of kind `other` are only updated by a reload.
+    const usableKind = fitsInCommand(path) ? kind : 'other'
     return [[path, attachmentOf(usableKind, await textOf(file))]]
   } catch {
     return []
@@ -75,7 +85,7 @@ async function readReference({ kind, path }: Reference): Promise<[string, Attach
  */
 async function readDirectory(path: string): Promise<[string, Attachment][]> {
   const names = (await readdir(path)).filter(name => !/\.(key|ocsp|sctl|issuer|dh)$/.test(name)).sort()
-  const directory = path.replace(/\/+$/, '') // HAProxy shows the names without a second `/`
+  const directory = path.replace(/\/+$/, '') // HAProxy reports these paths without a doubled `/`
   const paths = names.slice(0, CERTIFICATES_PER_DIRECTORY_MAX).map(name => `${directory}/${name}`)
   const files = await Promise.all(paths.map(path => readReference({ kind: 'certificate', path })))
   return [[path, { kind: 'other', digest: digestOf(names.join('\n')) }], ...files.flat()]
@@ -91,12 +101,12 @@ async function textOf(file: FileHandle): Promise<string> {
 }
 
 /**
- * Parses the text of a file that HAProxy's configuration names. The result has the kind `other` if only
- * a reload can apply a change of the file.
+ * Parses a file that HAProxy's configuration refers to. The result has the kind `other` if changes to
+ * the file can only be applied by a reload.
  */
 export function attachmentOf(kind: Reference['kind'], text: string): Attachment {
   const other: Attachment = { kind: 'other', digest: digestOf(text) }
-  const isCut = text.length > BYTES_MAX // `textOf` has added a line
+  const isCut = text.length > BYTES_MAX // `textOf` appends a line to a truncated file
   if (kind === 'other' || isCut) return other
   return (kind === 'certificate' ? certificateOf(text) : parseEntries(kind, text)) ?? other
 }
@@ -108,7 +118,7 @@ function certificateOf(pem: string): Attachment | undefined {
     const leaf = new X509Certificate(pem)
     const fingerprint = fingerprintOf(leaf.fingerprint, issuers.length)
     const digest = digestOf(blocks.join('\n').replace(/[ \t\r]/g, ''))
-    const hasKey = /PRIVATE KEY-----/.test(pem) // HAProxy's commands need the key, too
+    const hasKey = /PRIVATE KEY-----/.test(pem) // HAProxy's runtime commands also need the private key
     const validity = { startsAtMs: Date.parse(leaf.validFrom), endsAtMs: Date.parse(leaf.validTo) }
     const names = `${leaf.subjectAltName}\n${leaf.subject}`.match(DOMAIN) ?? []
     const domains = names.map(name => name.toLowerCase())
@@ -137,7 +147,10 @@ function digestOf(text: string): string {
 
 const TEMPLATE_BYTES_MAX = 1 << 20
 
-/** @throws TemplateError */
+/**
+ * Reads a custom template.
+ * @throws TemplateError if the file can't be read or is too large
+ */
 export async function readTemplate(path: string): Promise<string> {
   try {
     return await readRegularFile(path, TEMPLATE_BYTES_MAX)
@@ -146,14 +159,18 @@ export async function readTemplate(path: string): Promise<string> {
   }
 }
 
-/** Makes the directories for HAProxy's sockets and for its file. @throws the system's error */
+/**
+ * Creates the directories for HAProxy's sockets and its configuration file.
+ * @throws a system error
+ */
 export async function makeDirectories(runDir: string, configPath: string): Promise<void> {
   await Promise.all([makeRunFiles(runDir), mkdir(dirname(configPath), { recursive: true })])
 }
 
 /**
- * Creates the chroot, the Lua script and the map files. HAProxy needs them to start, reload or check a file.
- * @throws the system's error
+ * Creates the chroot, the Lua script and the map files. HAProxy needs them in order to start, reload or
+ * check a configuration.
+ * @throws a system error
  */
 export async function makeRunFiles(runDir: string): Promise<void> {
   await makeChroot(runDir)
@@ -162,32 +179,39 @@ export async function makeRunFiles(runDir: string): Promise<void> {
     await appendFile(map, '', { mode: 0o600 })
 }
 
-/** Writes the map files. @param entries the result of `mapEntriesIn`. @throws the system's error */
+/**
+ * Writes HAProxy's map files to the run directory.
+ * @param entries the result of `mapEntriesIn`
+ * @throws a system error
+ */
 export async function writeMaps(runDir: string, entries: string): Promise<void> {
   for (const [path, text] of mapFilesOf(entries, { runDir })) await writeIfChanged(path, text)
 }
 
-/** @throws the system's error */
+/**
+ * Replaces a file's content, unless the file already contains this text.
+ * @throws a system error
+ */
 export async function writeIfChanged(path: string, text: string): Promise<void> {
   const current = await readFile(path, 'utf8').catch(() => undefined)
   if (current !== text) await replaceFile(path, text)
 }
 
 /**
- * Makes the root directory of HAProxy's workers.
+ * Creates the chroot directory for HAProxy's workers.
  *
- * Workers connect to sockets in `<runDir>/haproxy`. That is a link to the directory with the same
- * path in the chroot, so a socket's path is valid inside and outside.
- * @throws the system's error
+ * Workers connect to sockets in `<runDir>/haproxy`. That path is a symlink to the directory with the
+ * same path inside the chroot, so a socket's path is valid both inside and outside.
+ * @throws a system error
  */
 async function makeChroot(runDir: string): Promise<void> {
   const chroot = chrootOf({ runDir })
   const link = workerSocketDirectory({ runDir })
   let directory = chroot
   for (const name of link.split('/')) {
-    directory = join(directory, name) // the first name is empty
+    directory = join(directory, name) // the first name is empty, so this starts at the chroot itself
     await makeDirectory(directory)
-    await chmod(directory, 0o755) // whatever the umask is: the workers' user must get to the sockets
+    await chmod(directory, 0o755) // the workers' user must be able to reach the sockets, whatever the umask is
   }
   await symlink(`${basename(chroot)}${link}`, link).catch((failure: unknown) => {
     if (!hasCode(failure, 'EEXIST')) throw failure

@@ -10,26 +10,30 @@ interface CompleteRequest {
 
 export interface ForwardLimits {
   readonly connectMs: number
-  /** Maximum time from the connection to the first byte of the response. */
+  /** The maximum time between connecting and the first byte of the response. */
   readonly responseMs: number
 }
 
 /**
- * - `done`: the client got the response, or a part of it, or has closed the connection
- * - `unsent`: no byte of the request has reached the server
- * - `lost`: the server closed the connection without a response. It may have executed the request
- * - `late`: the server did not answer in time. It may have executed the request
+ * The outcome of forwarding a request:
+ * - `done`: the client received all or part of the response, or closed the connection
+ * - `unsent`: no part of the request reached the server
+ * - `lost`: the server closed the connection without responding, and may have executed the request
+ * - `late`: the server didn't respond in time, and may have executed the request
  */
 export type ForwardResult = 'done' | 'unsent' | 'lost' | 'late'
 
 /**
- * An HTTP header that only HAProxy and the `RequestQueue` exchange.
- * - In a request, it contains the pid of HAProxy's worker.
- * - In a response, it makes HAProxy show its own 503 page.
+ * An HTTP header that is only used between HAProxy and the `RequestQueue`.
+ * - In a request, it contains the PID of the HAProxy worker.
+ * - In a response, it makes HAProxy serve its own 503 page.
  */
 export const WORKER_PID_HEADER = 'x-muster-queue'
 
-/** The size limit of headers. It is more than HAProxy accepts, so that only HAProxy's own limit counts. */
+/**
+ * The maximum size of the headers. It is larger than what HAProxy accepts, so that only HAProxy's limit
+ * has an effect.
+ */
 export const HEADER_BYTES_MAX = 65_536
 
 /** Headers that a proxy must not pass on (RFC 9110, section 7.6.1). */
@@ -37,7 +41,9 @@ const HOP_BY_HOP = 'connection keep-alive proxy-connection te trailer transfer-e
   ' ',
 )
 
-/** Sends a request to `ip:port` over a new connection, and the response back to the client. */
+/**
+ * Forwards a request to `ip:port` over a new connection, and streams the response back to the client.
+ */
 export function forward(
   { request, response, body }: CompleteRequest,
   address: string,
@@ -79,23 +85,27 @@ export function forward(
       timer.cancel()
       if (!sendBack(answer, response, () => finish('done'))) abort()
     })
-    sent.on('error', () => undefined) // `close` follows
+    sent.on('error', () => undefined) // handled by the `close` event that follows
     sent.on('close', () => {
       if (response.destroyed) finish('done')
-      else if (!response.headersSent) finish(failure) // otherwise `sendBack` finishes
+      else if (!response.headersSent) finish(failure) // once headers are sent, `sendBack` calls `finish`
     })
     sent.end(body)
   })
 }
 
-/** @returns false if Node.js refuses a character in the response's headers */
+/**
+ * Streams the server's response to the client, and calls `onEnd` when it is done.
+ * @returns false if Node.js rejects a character in the response's headers
+ */
 function sendBack(answer: IncomingMessage, response: ServerResponse, onEnd: () => void): boolean {
-  const makesHaproxyRetry = answer.statusCode === 425 // the retry would only reach the `RequestQueue` again
+  // HAProxy would retry a 425, and only reach the `RequestQueue` again.
+  const makesHaproxyRetry = answer.statusCode === 425
   const status = makesHaproxyRetry ? 503 : (answer.statusCode ?? 502)
   const headers = [...endToEnd(answer, []), 'connection', 'close']
   if (makesHaproxyRetry) headers.push('retry-after', '1')
   try {
-    response.sendDate = false // the server has sent its own date
+    response.sendDate = false // the server already sent a `Date` header
     response.writeHead(status, answer.statusMessage ?? '', headers)
   } catch {
     return false
@@ -117,7 +127,8 @@ function requestHeaders(request: IncomingMessage, body: Buffer): string[] {
  */
 function endToEnd({ rawHeaders, headers }: IncomingMessage, removed: readonly string[]): string[] {
   const namedInConnection = (headers.connection ?? '').split(',').map(name => name.trim().toLowerCase())
-  // A visitor must not remove what HAProxy has said about him.
+  // A client must not be able to strip the `Host` header, or the `X-Forwarded-*` headers that HAProxy
+  // added, by listing them in `Connection`.
   const hopByHop = namedInConnection.filter(name => name !== 'host' && !name.startsWith('x-forwarded-'))
   const dropped = new Set([...HOP_BY_HOP, ...hopByHop, ...removed])
   const kept: string[] = []

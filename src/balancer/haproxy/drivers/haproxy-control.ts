@@ -59,37 +59,48 @@ const OLD_WORKERS_SPACING_MS = 5_000
 
 export type Paths = Readonly<Record<'config' | 'admin' | 'master' | 'peers' | 'tarpit', string>>
 
-/** Controls HAProxy by its file, sockets and reloads. Only one caller may use it at a time. */
+/**
+ * Controls HAProxy through its configuration file, its sockets and reloads. Unless a method says
+ * otherwise, calls must not overlap.
+ */
 export class HaproxyControl {
-  /** HAProxy's file as this agent last wrote it, or found it at the start. */
+  /**
+   * The contents of HAProxy's configuration file, as this agent last wrote it or found it at startup.
+   */
   fileText: string | undefined
   workerPid: number | undefined
-  /** The version of the worker. The installed program can be another one. */
+  /** The version of the running worker, which may differ from that of the installed binary. */
   version: string
   /** Why the loaded configuration could not be saved as `<config>.loaded`. */
   loadedFileError: string | undefined
-  /** True if a text of several lines, such as a certificate, can follow a command. */
+  /** True if HAProxy accepts a multi-line payload, such as a certificate, after a runtime command. */
   takesPayload = false
-  /** The workers from before a reload, the oldest last. */
+  /** The workers that are still running from before a reload, ordered from newest to oldest. */
   oldWorkers: readonly OldWorker[] = []
   readonly totals: RunningTotals
   readonly #haproxy: Haproxy
   readonly #paths: Paths
   readonly #clock: Clock
   readonly #log: Log
-  /** HAProxy's file as it was last seen on the disk, with edits by others. */
+  /**
+   * The contents of HAProxy's configuration file when it was last read or written, including any edits
+   * by others.
+   */
   #textOnDisk: string | undefined
-  /** Changes with each write. It spares each pass the reading of the file, which has 10 kB for each pool. */
+  /**
+   * The inode, size and ctime of the configuration file. Comparing them saves each pass from rereading
+   * the file, which is about 10 kB per pool.
+   */
   #stampOnDisk: string | undefined
   /** The configuration that the worker has loaded. Undefined if it is unknown. */
   #loaded: Structure | undefined
-  /** The last response about all servers, and its meaning. */
+  /** The last `show servers state` response for all servers, and its parsed form. */
   #lastStates:
     | { readonly text: string; readonly servers: ReadonlyMap<string, ObservedServer> }
     | undefined
-  /** The `programId` of the program that the worker runs. Empty if that file is gone. */
+  /** The `programId` of the binary that the worker runs. Empty if that binary no longer exists. */
   #programId: string | undefined
-  /** The entries that were last copied from HAProxy's file to the map files. */
+  /** The entries that were last copied from HAProxy's configuration file to the map files. */
   #mapEntries: string | undefined
   #nextWorkerCheckMs = 0
   #nextRecreateMs = 0
@@ -113,32 +124,36 @@ export class HaproxyControl {
   }
 
   /**
-   * Reads HAProxy's file into `fileText`. Undefined if there is no file.
-   * @throws system errors
+   * Reads HAProxy's configuration file into `fileText`, and restores the map files from it.
+   * @returns the file's contents, or undefined if it doesn't exist
+   * @throws a system error
    */
   async adoptFile(): Promise<string | undefined> {
     this.fileText = await readIfThere(this.#paths.config)
-    await this.#copyMaps(this.fileText ?? '') // a boot has deleted them
+    await this.#copyMaps(this.fileText ?? '') // a reboot deletes the map files
     return this.fileText
   }
 
-  /** Reads HAProxy's file as it is now. Undefined if it is gone, or cannot be read. */
+  /**
+   * Returns the current contents of HAProxy's configuration file, or undefined if the file is missing
+   * or unreadable.
+   */
   async readFile(): Promise<string | undefined> {
     const file = await stat(this.#paths.config).catch(() => undefined)
     const stamp = file && `${file.ino} ${file.size} ${file.ctimeMs}`
     if (stamp !== undefined && stamp === this.#stampOnDisk) return this.#textOnDisk
     const text = await readFile(this.#paths.config, 'utf8').catch(() => undefined)
     this.#stampOnDisk = text === undefined ? undefined : stamp
-    // An equal text keeps the old string object, which makes later comparisons fast.
+    // Keep the old string object if the text is unchanged, because that makes later comparisons fast.
     if (text !== this.#textOnDisk) this.#textOnDisk = text
     return this.#textOnDisk
   }
 
   /**
-   * Asks the worker for its servers. If somebody else has reloaded or restarted HAProxy, also finds out
-   * what the new worker has loaded.
-   * @param withStatistics the IP addresses of the servers whose `sessions` are needed, too
-   * @param backends default: all
+   * Queries the worker for the state of its servers. If someone else reloaded or restarted HAProxy,
+   * this also determines which configuration the new worker loaded.
+   * @param withStatistics the IP addresses of the servers for which `sessions` is also needed
+   * @param backends the backends to query. Defaults to all of them.
    * @throws RuntimeSocketError
    */
   async observe(
@@ -174,7 +189,10 @@ export class HaproxyControl {
     return this.#lastStates.servers
   }
 
-  /** Tells whether another program is installed than the worker runs. Call `observe` first. */
+  /**
+   * Returns true if the installed HAProxy binary differs from the one that the worker runs. Call
+   * `observe` first.
+   */
   async hasNewProgram(): Promise<boolean> {
     const installed = await programId(this.#haproxy.path)
     this.#programId ??= this.version === this.#haproxy.version ? installed : ''
@@ -183,7 +201,8 @@ export class HaproxyControl {
 
   /**
    * Sends commands to the worker that was last observed.
-   * @throws RuntimeSocketError, UnknownReplyError. HAProxy may have executed some commands
+   * @throws RuntimeSocketError or UnknownReplyError, in which case HAProxy may have executed some of
+   *   the commands
    */
   async send(commands: readonly RuntimeCommand[]): Promise<void> {
     if (commands.length === 0) return
@@ -204,18 +223,20 @@ export class HaproxyControl {
   }
 
   /**
-   * Sets a `PoolMark` for these pools in the current worker. Can be called at any time.
+   * Sets a `PoolMark` for these pools in the current worker. Safe to call concurrently with other
+   * methods.
    * @throws RuntimeSocketError
    */
   async markPools(mark: PoolMark, pools: readonly string[]): Promise<void> {
     if (pools.length === 0) return
-    const lines = ['experimental-mode on', ...pools.map(pool => markCommand(mark, pool))] // version 2.6 needs it for `set var`
+    // HAProxy 2.6 needs experimental mode for `set var`.
+    const lines = ['experimental-mode on', ...pools.map(pool => markCommand(mark, pool))]
     await this.#withSession(session => Promise.all(lines.map(line => session.command(line))))
   }
 
   /**
-   * Sends the lines of `affinityCommands`. A user's template may lack their table, so the replies are ignored.
-   * Can be called at any time.
+   * Sends the commands that `affinityCommands` built. The replies are ignored, because a custom
+   * template may lack the affinity table. Safe to call concurrently with other methods.
    * @throws RuntimeSocketError
    */
   async renewAffinity(lines: readonly string[]): Promise<void> {
@@ -223,22 +244,38 @@ export class HaproxyControl {
     await this.#withSession(session => Promise.all(lines.map(line => session.command(line))))
   }
 
-  /** Can be called at any time. @throws RuntimeSocketError */
+  /**
+   * Lists the clients that have used up their share of a pool. Safe to call concurrently with other
+   * methods.
+   * @throws RuntimeSocketError
+   */
   usedShares(): Promise<Share[]> {
     return this.#withSession(usedShares)
   }
 
-  /** Can be called at any time. @throws RuntimeSocketError */
+  /**
+   * Renews clients' shares of a pool in the current worker. Safe to call concurrently with other
+   * methods.
+   * @throws RuntimeSocketError
+   */
   renewShares(pool: string, shares: readonly Share[], proxies: readonly string[]): Promise<boolean> {
     return this.#withSession(session => renewShares(session, pool, shares, proxies))
   }
 
-  /** Can be called at any time. @throws RuntimeSocketError */
+  /**
+   * Lists the clients that have the most open requests and aren't limited yet. Safe to call
+   * concurrently with other methods.
+   * @throws RuntimeSocketError
+   */
   flooders(): Promise<Flooder[]> {
     return this.#withSession(flooders)
   }
 
-  /** Can be called at any time. @throws RuntimeSocketError */
+  /**
+   * Limits a client that is flooding a pool, given its stick table key. Safe to call concurrently with
+   * other methods.
+   * @throws RuntimeSocketError
+   */
   async limitFlooder(key: string): Promise<void> {
     await this.#withSession(session => limit(session, key, 'flooded'))
     this.#log.warn(
@@ -247,7 +284,11 @@ export class HaproxyControl {
     )
   }
 
-  /** Runs `limitBlockingVisitors` in the current worker. Can be called at any time. @throws RuntimeSocketError */
+  /**
+   * Runs `limitBlockingVisitors` against the current worker, and logs the result. Safe to call
+   * concurrently with other methods.
+   * @throws RuntimeSocketError
+   */
   async limitVisitors(silent: ReadonlySet<string>, proxies: readonly string[]): Promise<void> {
     const freed = await this.#withSession(session => limitBlockingVisitors(session, silent, proxies))
     for (const { address, pool } of freed)
@@ -257,7 +298,10 @@ export class HaproxyControl {
       )
   }
 
-  /** Asks the worker what it has loaded from these files. @throws RuntimeSocketError */
+  /**
+   * Queries the worker for the content that it loaded from the referenced files.
+   * @throws RuntimeSocketError
+   */
   async attachments(references: readonly Reference[]): Promise<Attachments> {
     const found = new Map<string, Attachment>()
     if (references.every(({ kind }) => kind === 'other')) return found
@@ -275,7 +319,8 @@ export class HaproxyControl {
   }
 
   /**
-   * Asks the worker for the paths in a `crt-list`. Undefined if it does not use that list.
+   * Queries the worker for the certificate paths in a `crt-list`. Returns undefined if the worker
+   * doesn't use that list.
    * @throws RuntimeSocketError
    */
   async listedCertificates(list: string): Promise<string[] | undefined> {
@@ -284,7 +329,7 @@ export class HaproxyControl {
     return title === `# ${list}` ? paths : undefined
   }
 
-  /** Ends old workers if there are too many. Does nothing if HAProxy does not answer. */
+  /** Stops old workers if there are more than `max`. Does nothing if HAProxy doesn't respond. */
   async limitOldWorkers(max: number): Promise<void> {
     const nowMs = this.#clock.nowMs()
     if (nowMs < this.#nextWorkerCheckMs) return
@@ -302,9 +347,9 @@ export class HaproxyControl {
   }
 
   /**
-   * Saves the members' servers for the agent's next start. This is needed with a user's own
-   * template: HAProxy's file then does not say which servers belong to members.
-   * @throws the system's error
+   * Saves the list of the members' servers for the agent's next start. This is needed with a custom
+   * template, because HAProxy's configuration file then doesn't say which servers belong to members.
+   * @throws a system error
    */
   async saveServers(servers: readonly unknown[]): Promise<void> {
     const path = `${this.#paths.config}.servers`
@@ -313,7 +358,7 @@ export class HaproxyControl {
       await writeFileAtomic(path, text)
   }
 
-  /** Reads the servers that a former agent has saved. They are not validated yet. */
+  /** Reads the servers that the previous agent saved. The caller has to validate them. */
   async readSavedServers(): Promise<unknown[] | undefined> {
     try {
       const saved: unknown = JSON.parse(await readFile(`${this.#paths.config}.servers`, 'utf8'))
@@ -324,10 +369,10 @@ export class HaproxyControl {
   }
 
   /**
-   * Replaces the file without `haproxy -c`, which takes 30 ms. Use this only for changes of
-   * server lines, whose values have been checked. The directory is not synced: after a power
-   * loss, the old file may be back. HAProxy can start with either file.
-   * @throws the system's error
+   * Replaces the configuration file without running `haproxy -c`, which takes 30 ms. Only use this for
+   * changes to server lines, whose values are already validated. The directory isn't synced, so the old
+   * file may reappear after a power loss, but HAProxy can start with either version.
+   * @throws a system error
    */
   async write(text: string): Promise<void> {
     if (text !== this.#textOnDisk) await replaceFile(this.#paths.config, text)
@@ -336,23 +381,33 @@ export class HaproxyControl {
   }
 
   async #copyMaps(text: string): Promise<void> {
-    const entries = Buffer.from(mapEntriesIn(text)).toString() // a part of `text` would keep all of it in memory
+    // Copy the substring, which would otherwise keep all of `text` in memory.
+    const entries = Buffer.from(mapEntriesIn(text)).toString()
     await writeMaps(dirname(this.#paths.master), entries)
     this.#mapEntries = entries
   }
 
-  /** Saves an edited file as `<config>.edited`. @returns an error message if that fails */
+  /**
+   * Saves a copy of an edited configuration file as `<config>.edited`.
+   * @returns an error message if saving failed
+   */
   saveEditedFile(edited: string): Promise<string | undefined> {
     return failureOf(writeFileAtomic(`${this.#paths.config}.edited`, edited))
   }
 
-  /** Checks whether HAProxy would accept this text. @throws ConfigRefusedError, BindError */
+  /**
+   * Checks that HAProxy would accept this configuration text.
+   * @throws ConfigRefusedError, BindError
+   */
   async check(text: string): Promise<void> {
     await this.#assertBindable(text)
     await assertAccepted(this.#haproxy, this.#paths.config, text)
   }
 
-  /** Like `check`, but returns the error message, and does not save the refused text. */
+  /**
+   * Checks a configuration text like `check`, but returns the error message instead of throwing, and
+   * doesn't save a rejected text. Returns undefined if HAProxy would accept the text.
+   */
   async refusalOf(text: string): Promise<string | undefined> {
     const { config } = this.#paths
     const refusal = await checkConfig(this.#haproxy, `${config}.planned`, text, `${config} (planned)`)
@@ -368,23 +423,25 @@ export class HaproxyControl {
 
   async #assertBindable(text: string): Promise<void> {
     const wanted = bindAddresses(parseStructure(text))
-    // If it is unknown what HAProxy has loaded, assume that HAProxy itself uses all occupied
-    // ports.
+    // If HAProxy's loaded configuration is unknown, assume that any port that is already in use belongs
+    // to HAProxy itself.
     const withAnyIp = (address: string) => `*:${/:(\d+)$/.exec(address)?.[1] ?? ''}`
     const current = this.#loaded === undefined ? wanted.map(withAnyIp) : bindAddresses(this.#loaded)
     await assertBindable(wanted, current)
   }
 
   /**
-   * Records the worker's configuration. Call it when runtime commands have activate that configuration.
+   * Records the configuration that the worker is now running. Call this after runtime commands have put
+   * that configuration into effect.
    */
   setLoaded(structure: Structure): void {
     this.#loaded = structure
   }
 
   /**
-   * Checks the text, and writes it to HAProxy's file. Deletes the last refused text.
-   * @throws ConfigRefusedError: the old file is unchanged
+   * Validates the text and writes it to HAProxy's configuration file. Also deletes the saved copy of
+   * the last rejected configuration.
+   * @throws ConfigRefusedError, in which case the old file is unchanged
    */
   async install(text: string): Promise<void> {
     const { config } = this.#paths
@@ -398,15 +455,18 @@ export class HaproxyControl {
   }
 
   /**
-   * Loads a new file without losing a connection. If HAProxy cannot load it, restores the old
-   * file, so that HAProxy can restart. The master also runs its program anew, so an update of HAProxy takes effect.
-   * @returns the new worker's pid
-   * @throws ConfigRefusedError, ReloadFailedError, BindError, HaproxyMissingError, HaproxyTooOldError: the old worker and its file remain
+   * Reloads HAProxy with a new configuration, without losing any connections. If HAProxy can't load the
+   * configuration, the old file is restored so that HAProxy can still restart. The master also
+   * re-executes its binary, so an HAProxy upgrade takes effect.
+   * @returns the new worker's PID
+   * @throws ConfigRefusedError, ReloadFailedError, BindError, HaproxyMissingError or
+   *   HaproxyTooOldError. The old worker and the old file stay in place.
    */
   async reload(text: string, signal?: AbortSignal): Promise<number> {
     const before = this.fileText
     const installed = await programId(this.#haproxy.path)
-    // An empty file would pass the check of the configuration, and then end the master.
+    // If the binary was replaced, verify that it really is HAProxy. An empty executable would pass the
+    // configuration check, and the master would then exit during the reload.
     if (installed !== this.#programId) await findHaproxy(this.#haproxy.path)
     await this.#assertBindable(text)
     await this.install(text)
@@ -423,9 +483,9 @@ export class HaproxyControl {
   }
 
   /**
-   * Makes HAProxy create its master socket again if the file was deleted.
-   * @returns HAProxy's pid if it was reloaded for this
-   * @throws RuntimeSocketError if this process has no permission to reload HAProxy
+   * Makes HAProxy recreate its master socket if the socket file was deleted.
+   * @returns the master's PID if it had to be reloaded
+   * @throws RuntimeSocketError if this process isn't allowed to reload HAProxy
    */
   async recreateMasterSocket(): Promise<number | undefined> {
     const nowMs = this.#clock.nowMs()
@@ -434,22 +494,29 @@ export class HaproxyControl {
     return recreateMasterSocket(this.#paths.master)
   }
 
-  /** Deletes the socket files, which HAProxy leaves when it ends. @throws the system's error */
+  /**
+   * Deletes the socket files, which HAProxy leaves behind when it exits.
+   * @throws a system error
+   */
   async removeSockets(): Promise<void> {
     const { admin, master, peers, tarpit } = this.#paths
     await Promise.all([admin, master, peers, tarpit].map(path => rm(path, { force: true })))
   }
 
-  /** Finds out which worker serves, and what it has loaded. Call it when HAProxy runs. */
+  /**
+   * Determines which worker is active, and which configuration it loaded. Call this once HAProxy is
+   * running.
+   */
   async attach(): Promise<void> {
     await this.adoptFile()
-    const { workerPid = 0 } = await showProcesses(this.#paths.master, this.#clock) // 0: none serves yet
+    // 0 means that no worker is active yet.
+    const { workerPid = 0 } = await showProcesses(this.#paths.master, this.#clock)
     await this.#adoptWorker(workerPid)
   }
 
   /**
-   * Finds out which configuration this worker has loaded. Uses the saved copy `<config>.loaded` if that
-   * copy has the worker's pid. Otherwise uses HAProxy's file.
+   * Determines which configuration a worker loaded. The saved copy `<config>.loaded` is used if it was
+   * written for this worker's PID, and HAProxy's configuration file otherwise.
    */
   async #adoptWorker(workerPid: number): Promise<void> {
     const saved = await readIfThere(this.#loadedPath())
@@ -466,7 +533,8 @@ export class HaproxyControl {
   }
 
   /**
-   * Saves the loaded configuration for the agent's next start, because HAProxy's file may change.
+   * Saves a copy of the loaded configuration for the agent's next start, because the configuration file
+   * may change without a reload.
    */
   async #saveLoaded(workerPid: number, text: string): Promise<void> {
     const writing = writeFileAtomic(this.#loadedPath(), `# worker ${workerPid}\n${text}`)
@@ -474,8 +542,8 @@ export class HaproxyControl {
   }
 
   /**
-   * True if the current worker's configuration has the admin socket. Trying the socket would not tell,
-   * because an old worker may still answer there.
+   * Returns true if the current worker's configuration includes the admin socket. Connecting to the
+   * socket wouldn't prove this, because an old worker may still respond on it.
    */
   #hasSocket(): boolean {
     const line = `stats socket ${this.#paths.admin}`

@@ -46,7 +46,8 @@ test('a failed reload is reported at once, the old worker serves, and the next r
   const { workerPid: first } = await look()
   await writeFile(configPath, `${text}nonsense\n`)
   for (let i = 0; i < 2; i++) {
-    await expect(reload(socket, systemClock)).rejects.toThrow('could not load') // not the timeout
+    // This error shows that the reload didn't just time out.
+    await expect(reload(socket, systemClock)).rejects.toThrow('could not load')
     expect(await look()).toMatchObject({ workerPid: first, oldWorkerPids: [] })
   }
   await writeFile(configPath, text)
@@ -64,7 +65,7 @@ test('an ended worker is reported at once, also if HAProxy keeps the connection 
   expect(response).toContain("Can't find the target PID")
 })
 
-/** A real HAProxy whose worker serves. */
+/** Starts a real HAProxy, and waits until its worker is serving. */
 async function startHaproxy(): Promise<{ socket: string; configPath: string; text: string }> {
   const directory = await mkdtemp(join(tmpdir(), 'mh-'))
   const haproxyProcess = spawnSupervise(silentLog)

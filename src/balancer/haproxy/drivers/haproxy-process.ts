@@ -23,7 +23,7 @@ import { askMaster } from './runtime-socket.ts'
 import { withoutOrderedCertificates } from '../file/name-maps.ts'
 import { numberIn } from '../runtime/commands.ts'
 
-/** An installed program `haproxy`. */
+/** An installed `haproxy` binary. */
 export interface Haproxy {
   readonly path: string
   /** For example `2.6.12-1+deb12u4`. */
@@ -35,19 +35,24 @@ export interface Processes {
   readonly masterPid: number
   /** Number of failed reloads since the last successful one. */
   readonly failedReloads: number
-  /** The worker that serves. Undefined until a worker has loaded the file. */
+  /** The PID of the active worker. Undefined until a worker has loaded the configuration. */
   readonly workerPid: number | undefined
-  /** The workers from before a reload, the newest first. */
+  /** The workers that are still running from before a reload, newest first. */
   readonly oldWorkerPids: readonly number[]
 }
 
 const CHECK_TIMEOUT_MS = 30_000
-/** A reload with 1,000 certificates takes 3 s of CPU time, which a busy host may not have at once. */
+/**
+ * The timeout is generous because a reload with 1,000 certificates takes 3 s of CPU time, which can
+ * take much longer on a busy host.
+ */
 const RELOAD_TIMEOUT_MS = 60_000
 const RELOAD_POLL_MS = 10
 
 /**
- * @param path default: `haproxy` in PATH, or else /usr/sbin/haproxy, which is often not in PATH
+ * Finds the HAProxy binary, and checks that its version is supported.
+ * @param path defaults to `haproxy` in PATH, and then to /usr/sbin/haproxy, because /usr/sbin is often
+ *   not in PATH
  * @throws HaproxyMissingError, HaproxyTooOldError
  */
 export async function findHaproxy(path?: string): Promise<Haproxy> {
@@ -63,7 +68,10 @@ export async function findHaproxy(path?: string): Promise<Haproxy> {
   throw new HaproxyMissingError(path ?? 'haproxy', { cause: failure })
 }
 
-/** Returns a text that changes when the program's file is replaced. Undefined if there is no such file. */
+/**
+ * Returns a string that changes whenever the executable is replaced, or undefined if the executable
+ * doesn't exist.
+ */
 export async function programId(path: string): Promise<string | undefined> {
   const directories = path.includes('/') ? [''] : (process.env['PATH'] ?? '').split(delimiter)
   for (const directory of directories) {
@@ -84,7 +92,8 @@ async function versionOf(path: string): Promise<Haproxy> {
 }
 
 /**
- * Checks a configuration with `haproxy -c`. If HAProxy refuses the text, saves it as `<path>.refused`.
+ * Checks a configuration with `haproxy -c`. If HAProxy rejects the text, it is saved as
+ * `<path>.refused`.
  * @throws ConfigRefusedError
  */
 export async function assertAccepted(haproxy: Haproxy, path: string, text: string): Promise<void> {
@@ -96,10 +105,10 @@ export async function assertAccepted(haproxy: Haproxy, path: string, text: strin
 }
 
 /**
- * Checks the text of a configuration with `haproxy -c`.
- * @param path a temporary file for the text
- * @param name the name of the file in HAProxy's error message
- * @returns the error message if HAProxy refuses the text
+ * Checks a configuration's text with `haproxy -c`.
+ * @param path where to write the text temporarily
+ * @param name the file name to show in HAProxy's error message
+ * @returns the error message if HAProxy rejects the text
  */
 export async function checkConfig(
   haproxy: Haproxy,
@@ -116,9 +125,12 @@ export async function checkConfig(
   }
 }
 
-/** @returns the error message if HAProxy refuses the file */
+/**
+ * Checks a configuration file with `haproxy -c`.
+ * @returns the error message if HAProxy rejects the file
+ */
 export async function checkFile(haproxy: Haproxy, path: string): Promise<string | undefined> {
-  // Without `-W` HAProxy refuses `program` sections.
+  // Without `-W`, HAProxy rejects `program` sections.
   const { exitCode, output } = await run(haproxy.path, ['-W', '-c', '-f', path])
   return exitCode === 0 ? undefined : output
 }
@@ -142,7 +154,10 @@ export function readIfThere(path: string): Promise<string | undefined> {
   })
 }
 
-/** @throws RuntimeSocketError if no master answers */
+/**
+ * Queries HAProxy's master for the PIDs of the master and its workers.
+ * @throws RuntimeSocketError if the master doesn't respond
+ */
 export async function showProcesses(masterSocket: string, clock: Clock): Promise<Processes> {
   const command = (line: string) => askMaster(masterSocket, line, { timeoutMs: 2_000, clock })
   return parseProcesses(await command('show proc'), await command('@1 show info'))
@@ -154,7 +169,10 @@ export interface RunningMaster {
   readonly configPath: string | undefined
 }
 
-/** Finds the master behind this socket. Undefined if there is none, or no worker serves yet. */
+/**
+ * Finds the master that listens on this socket. Returns undefined if there is none, or if it has no
+ * active worker yet.
+ */
 export async function findMaster(
   masterSocket: string,
   clock: Clock,
@@ -171,9 +189,9 @@ async function configPathOf(pid: number): Promise<string | undefined> {
 }
 
 /**
- * Reads the responses to `show proc` and `@1 show info`. The second one comes from the serving
- * worker. `show proc` alone is not enough: since HAProxy 3.1 it names a new worker too early,
- * and after a failed reload it lists the serving worker among the old ones.
+ * Parses the responses to `show proc` and `@1 show info`, the second of which comes from the active
+ * worker. `show proc` alone isn't enough: since HAProxy 3.1 it lists a new worker too early, and after
+ * a failed reload it lists the active worker among the old ones.
  */
 export function parseProcesses(list: string, info: string): Processes {
   const [, old = ''] = list.split('# old workers')
@@ -189,9 +207,9 @@ export function parseProcesses(list: string, info: string): Processes {
 }
 
 /**
- * Makes the master load its file again, and waits until a new worker serves.
- * @returns the new worker's pid
- * @throws ReloadFailedError if no new worker serves. The old one continues
+ * Makes the master reload its configuration file, and waits until a new worker is active.
+ * @returns the new worker's PID
+ * @throws ReloadFailedError if no new worker becomes active, in which case the old worker keeps running
  */
 export async function reload(
   masterSocket: string,
@@ -202,22 +220,23 @@ export async function reload(
   const deadlineMs = clock.nowMs() + RELOAD_TIMEOUT_MS
   await sendReload(masterSocket, clock, deadlineMs, signal)
   while (clock.nowMs() < deadlineMs) {
-    // The master does not answer while it restarts itself.
+    // The master doesn't respond while it re-executes itself.
     const now = await showProcesses(masterSocket, clock).catch(() => undefined)
     const { failedReloads = 0, workerPid } = now ?? {}
     if (failedReloads > before.failedReloads)
       throw new ReloadFailedError('HAProxy could not load the new configuration')
     const isNew = workerPid !== undefined && workerPid !== before.workerPid
-    if (isNew && failedReloads === 0) return workerPid // a successful reload resets the number
+    if (isNew && failedReloads === 0) return workerPid // a successful reload resets `failedReloads`
     await sleep(clock, RELOAD_POLL_MS, signal)
   }
   throw new ReloadFailedError(`no new worker started within ${RELOAD_TIMEOUT_MS} ms`)
 }
 
 /**
- * Sends `reload`. HAProxy 2.6 closes the connection without a response. Later versions answer
- * when the reload has succeeded or failed. Since 3.1 the master refuses a reload while another
- * one runs. Then `reload` is sent again, because the other reload may have read the old file.
+ * Sends the `reload` command. HAProxy 2.6 closes the connection without a response, while later
+ * versions respond once the reload has succeeded or failed. Since 3.1, the master rejects a reload
+ * while another one is in progress. The command is then retried, because the other reload may have read
+ * the old file.
  */
 async function sendReload(
   master: string,
@@ -239,7 +258,7 @@ async function sendReload(
   }
 }
 
-/** A worker from before a reload. It serves its connections until they end. */
+/** A worker from before a reload, which keeps running until its last connection closes. */
 export interface OldWorker {
   readonly pid: number
   /** Number of open connections. */
@@ -248,8 +267,9 @@ export interface OldWorker {
 }
 
 /**
- * Ends the `surplusWorkers` by SIGTERM, which closes their connections.
- * @returns the remaining workers, the oldest last, and the ended workers
+ * Stops the old workers that `surplusWorkers` chooses. They get SIGTERM, which closes their
+ * connections.
+ * @returns the remaining workers (oldest last), and the workers that were stopped
  * @throws RuntimeSocketError
  */
 export async function limitOldWorkers(
@@ -260,7 +280,7 @@ export async function limitOldWorkers(
   const { masterPid, workerPid = 0, oldWorkerPids } = await showProcesses(masterSocket, clock)
   const describe = async (pid: number): Promise<OldWorker> => {
     const reply = askMaster(masterSocket, `@!${pid} show info`, { timeoutMs: 2_000, clock })
-    const info = await reply.catch(() => '') // the worker may have just ended
+    const info = await reply.catch(() => '') // the worker may have just exited
     const ageMs = (numberIn(info, 'Uptime_sec') ?? 0) * 1_000
     return { pid, sessions: numberIn(info, 'CurrConns') ?? 0, ageMs }
   }
@@ -272,22 +292,25 @@ export async function limitOldWorkers(
   }
 }
 
-/** In this time after its reload, a worker ends its ordinary requests and its idle connections. */
+/**
+ * How long a replaced worker is given to finish its ordinary requests and close its idle connections.
+ */
 const SETTLING_MS = 120_000
 
 /**
- * Chooses the old workers that must end, because each takes memory. Those with the fewest connections go.
- * Workers that were just replaced have a limit of their own: they soon end by themselves, so a series of
- * reloads must not push out a worker with WebSockets.
- * @param workers the oldest last
- * @param currentAgeMs the age of the worker that serves
+ * Chooses which old workers to stop in order to limit memory use, starting with those that have the
+ * fewest connections. Recently replaced workers are counted against `max` separately. They soon exit by
+ * themselves, so a series of reloads must not push out an older worker that still has WebSockets.
+ * @param workers sorted with the oldest last
+ * @param currentAgeMs the age of the active worker
  */
 export function surplusWorkers(
   workers: readonly OldWorker[],
   currentAgeMs: number,
   max: number,
 ): OldWorker[] {
-  // A worker was replaced at the latest when the next younger one started.
+  // A worker was replaced no later than when the next worker started, so that worker's age is a lower
+  // bound for the time since the replacement.
   const isSettled = (index: number) => (workers[index - 1]?.ageMs ?? currentAgeMs) >= SETTLING_MS
   return [true, false].flatMap(settled =>
     workers
@@ -297,7 +320,7 @@ export function surplusWorkers(
   )
 }
 
-/** Ends an old worker. Does nothing if another process has its pid now. */
+/** Sends SIGTERM to an old worker, unless its PID now belongs to another process. */
 function endChild(pid: number, masterPid: number): boolean {
   const found = identify(pid)
   return (
@@ -306,12 +329,13 @@ function endChild(pid: number, masterPid: number): boolean {
 }
 
 /**
- * Finds the user and the group `haproxy`, for HAProxy's workers. Undefined if they do not exist, or
- * if this process may not change its user and its root directory.
- * @param log gets a warning if HAProxy's workers will run as root
+ * Looks up the `haproxy` user and group, which HAProxy's workers run as. Returns undefined if they
+ * don't exist, or if this process isn't allowed to switch users and call chroot.
+ * @param log receives a warning if HAProxy's workers will run as root
  */
 export async function findWorkerUser(log?: Log): Promise<WorkerUser | undefined> {
-  // `chroot` does the same as HAProxy will do. `haproxy -c` does not test it.
+  // `haproxy -c` doesn't test whether HAProxy can chroot and switch users, so try both with the
+  // `chroot` command.
   const test = run('/usr/sbin/chroot', ['--userspec=haproxy:haproxy', '/', 'id'])
   const output = await test.then(({ output }) => output, messageOf)
   const [, uid, gid] = /^uid=(\d+)\(haproxy\) gid=(\d+)/.exec(output) ?? []
@@ -324,7 +348,10 @@ export async function findWorkerUser(log?: Log): Promise<WorkerUser | undefined>
   return undefined
 }
 
-/** Returns how many files and sockets HAProxy can open. It inherits the agent's hard limit. */
+/**
+ * Returns how many files and sockets HAProxy can open, which is the hard limit that it inherits from
+ * the agent.
+ */
 export async function descriptorLimit(): Promise<number> {
   const limits = await readFile('/proc/self/limits', 'utf8').catch(() => '')
   const [, hardLimit = '1024'] = /^Max open files\s+\S+\s+(\d+)/m.exec(limits) ?? []

@@ -17,9 +17,9 @@ const TIMEOUT_MS = 5_000
 const POLL_MS = 20
 
 /**
- * Finds a running HAProxy. If its socket files were deleted, HAProxy serves but takes no
- * commands. Then this function makes HAProxy create the master's socket again.
- * @throws RuntimeSocketError with the pid, if HAProxy runs but cannot be reached
+ * Finds a running HAProxy. If its socket files were deleted, HAProxy keeps serving requests but can't
+ * receive commands, so this function makes it recreate the master socket.
+ * @throws RuntimeSocketError if HAProxy is running but can't be reached. The message includes its PID.
  */
 export async function findRunning(
   masterSocket: string,
@@ -42,13 +42,13 @@ export async function findRunning(
 }
 
 /**
- * Reloads a master whose socket file is gone, so that the master creates it again. No connection
- * is lost. The workers' socket stays lost, but the master passes commands on to the workers.
- * @returns the master's pid. Undefined if the file exists, or no such master runs
- * @throws RuntimeSocketError if this process has no permission to reload the master
+ * Reloads a master whose socket file was deleted, so that the master recreates it. No connections are
+ * lost. The workers' socket isn't recreated, but the master can forward commands to the workers.
+ * @returns the master's PID, or undefined if the socket file exists or no such master is running
+ * @throws RuntimeSocketError if this process isn't allowed to reload the master
  */
 export async function recreateMasterSocket(masterSocket: string): Promise<number | undefined> {
-  await makeRunFiles(dirname(masterSocket)) // HAProxy needs it at its next start, too
+  await makeRunFiles(dirname(masterSocket)) // HAProxy also needs these files at its next start
   if (existsSync(masterSocket)) return undefined
   const pid = await findMasterPid(masterSocket)
   if (pid === undefined) return undefined
@@ -70,7 +70,7 @@ export async function recreateMasterSocket(masterSocket: string): Promise<number
 async function findMasterPid(masterSocket: string): Promise<number | undefined> {
   const parents = new Map<number, number>()
   for (const pid of processIds()) {
-    // The process may have ended.
+    // The process may have exited in the meantime.
     const command = await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')
     const parent = readProcess(pid)?.parent
     if (command.includes(`\0${masterSocket},`) && parent !== undefined) parents.set(pid, parent)

@@ -2,12 +2,12 @@ import { type IncomingHttpHeaders, request } from 'node:http'
 import type { Address } from '../../../base/tools/index.ts'
 import { HEADER_BYTES_MAX } from './forward.ts'
 
-/** A GET of Muster's own, to one server of a pool. */
+/** A GET request that Muster itself sends to a specific server in a pool. */
 export interface OwnRequest extends Address {
   readonly pool: string
   readonly host: string
   readonly path: string
-  /** If true, the server is told that a visitor has used HTTPS. */
+  /** If true, the server is told that the client used HTTPS. */
   readonly isHttps: boolean
   readonly cookie?: string
 }
@@ -17,12 +17,12 @@ export interface OwnResponse {
   readonly headers: IncomingHttpHeaders
 }
 
-/** HAProxy answers 504 long before this. */
+/** A fallback timeout for the request. HAProxy normally responds with 504 long before it expires. */
 const SILENCE_MS = 20_000
 
 /**
- * Sends a request through the section of `ownRequestLines`.
- * @throws the system's error if HAProxy does not answer
+ * Sends a request through the HAProxy section that `ownRequestLines` generates.
+ * @throws a system error if HAProxy doesn't respond
  */
 export function sendOwnRequest(socketPath: string, own: OwnRequest): Promise<OwnResponse> {
   const headers = {

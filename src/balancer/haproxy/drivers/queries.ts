@@ -38,10 +38,16 @@ import { askMaster, type Sockets, withSession } from './runtime-socket.ts'
 const TIMEOUT_MS = 2_000
 /** The shorter timeout for urgent queries to HAProxy. A client may be waiting for the result. */
 const QUICK_TIMEOUT_MS = 1_000
-/** Each command for an old worker needs a connection of its own. So many cover the backends of one pool. */
+/**
+ * The maximum number of statistics commands to send to an old worker, for which every command needs a
+ * separate connection. Two are enough for the backends of one pool.
+ */
 const OLD_WORKER_COMMANDS_MAX = 2
 
-/** Reads all servers' checks and traffic in the current worker. @throws RuntimeSocketError */
+/**
+ * Reads the health check results and the traffic of all servers from the current worker.
+ * @throws RuntimeSocketError
+ */
 export function serverStatistics(
   sockets: Sockets,
   clock: Clock,
@@ -61,8 +67,9 @@ export function serverStatistics(
 }
 
 /**
- * Reads the counters of the servers in the current worker.
- * @param before earlier counters. If they are from the same worker, free slots without news are left out
+ * Reads the servers' counters from the current worker.
+ * @param before the result of an earlier call. If it came from the same worker, free slots whose
+ *   counters haven't changed are omitted.
  * @throws RuntimeSocketError
  */
 export function serverCounters(
@@ -82,7 +89,11 @@ export function serverCounters(
   })
 }
 
-/** Counts the long sessions of each `backend/server`. For that, HAProxy has to list all sessions. @throws RuntimeSocketError */
+/**
+ * Counts the long-running sessions of each `backend/server`. This makes HAProxy list all of its
+ * sessions.
+ * @throws RuntimeSocketError
+ */
 export function longSessions(sockets: Sockets, clock: Clock): Promise<Map<string, LongSessions>> {
   return withSession(sockets, { timeoutMs: TIMEOUT_MS, clock }, async session =>
     parseLongSessions(await session.command('show sess')),
@@ -90,8 +101,8 @@ export function longSessions(sockets: Sockets, clock: Clock): Promise<Map<string
 }
 
 /**
- * Lists the clients of all workers from before a reload.
- * @returns the age of each client's oldest session in ms, by the client's `ip:port`
+ * Lists the clients that are still connected to workers from before a reload.
+ * @returns the age of each client's oldest session in milliseconds, keyed by the client's `ip:port`
  * @throws RuntimeSocketError
  */
 export async function requestAges({ master }: Sockets, clock: Clock): Promise<Map<string, number>> {
@@ -103,30 +114,37 @@ export async function requestAges({ master }: Sockets, clock: Clock): Promise<Ma
 }
 
 /**
- * The visitors that may need an operator's attention: the visitor with the most connections, and proxies
- * that are missing in `trusted_proxies`.
+ * Clients that may need an operator's attention, such as the client with the most connections, and
+ * proxies that are missing from `trusted_proxies`.
  */
 export interface NotableVisitors {
-  /** Defined while HAProxy is near its connection limit. `largest` is the visitor with the most connections. */
+  /**
+   * Set while HAProxy is near its connection limit. `largest` is the client with the most connections.
+   */
   readonly full:
     | {
         readonly used: number
         readonly max: number
         readonly largest: Visitor | undefined
-        /** The limit of open files, if that is the reason for `max`. A higher `max_connections` then changes nothing. */
+        /**
+         * The open file limit, if that limit is what determines `max`. In that case, raising
+         * `max_connections` has no effect.
+         */
         readonly filesMax?: number | undefined
       }
     | undefined
   /** Addresses that may be proxies, but are not in `trusted_proxies`. */
   readonly proxies: readonly Visitor[]
-  /** The visitors who have blocked or flooded a server, and may now have only few requests there. */
+  /**
+   * The clients that blocked or flooded a server, and are now limited to a few requests in its pool.
+   */
   readonly limited: readonly LimitedVisitor[]
-  /** The number of addresses that have connected in the last minute. */
+  /** The number of addresses that connected in the last minute. */
   readonly addressCount: number
 }
 
 /**
- * Reads the `NotableVisitors` from HAProxy's stick table of visitors. Lists no visitors if a user's
+ * Reads the `NotableVisitors` from HAProxy's stick table of clients. No clients are listed if a custom
  * template lacks that table.
  * @throws RuntimeSocketError
  */
@@ -145,20 +163,23 @@ export function notableVisitors(
     }
     const info = await session.command('show info')
     const [used = 0, max = 0] = [numberIn(info, 'CurrConns'), numberIn(info, 'Maxconn')]
-    // The limit for an address can keep the connections just below `NEARLY_FULL`.
+    // Allow a 5% margin, because the per-address limit can hold the number of connections just below
+    // `NEARLY_FULL`.
     if (max === 0 || used < max * NEARLY_FULL * 0.95) return { full: undefined, ...known }
     const large = parseVisitors(await show(`conn_cur gt ${Math.floor(max / 20)}`))
     const [largest] = large.sort((a, b) => b.connections - a.connections)
-    const filesMax = fileLimit?.allowed === max ? fileLimit.filesMax : undefined // a template can have its own `maxconn`
+    // A custom template can set a different `maxconn`.
+    const filesMax = fileLimit?.allowed === max ? fileLimit.filesMax : undefined
     return { full: { used, max, largest, filesMax }, ...known }
   })
 }
 
 /**
- * Counts the requests that still run on each endpoint. The parameter `also` selects an extra step:
- * - `ages`: finds the age of each request. For that, HAProxy has to list all sessions.
- * - `transfers`: counts the uploads and downloads. HAProxy has to list all sessions for that, too.
- * - `close`: ends the requests of endpoints that are out of traffic.
+ * Counts the requests that are still in progress on each endpoint. The `also` parameter selects an
+ * additional step:
+ * - `ages`: determines the age of each request, which makes HAProxy list all sessions
+ * - `transfers`: counts the uploads and downloads, which also makes HAProxy list all sessions
+ * - `close`: aborts the requests of endpoints that are out of rotation
  * @throws RuntimeSocketError
  */
 export type CountRequests = (
@@ -166,13 +187,14 @@ export type CountRequests = (
   also?: 'ages' | 'transfers' | 'close',
 ) => Promise<Map<string, RemainingRequests>>
 
-/** Maximum number of endpoints for which `requestCounter` stores server names. */
+/** The maximum number of endpoints whose HAProxy server names `requestCounter` remembers. */
 const FORMER_MAX = 1024
 
 /**
- * Returns a function that counts requests in the current worker and in all old ones. It also
- * stores the names of the HAProxy servers that had each endpoint: a server that is taken out
- * loses its address at once, but HAProxy still counts its requests by name.
+ * Returns a function that counts requests across the current worker and all old workers. The function
+ * remembers which HAProxy servers each endpoint was assigned to. This is needed because a removed
+ * server loses its address immediately, while HAProxy still counts its requests under the server's
+ * name.
  */
 export function requestCounter(
   sockets: Sockets,
@@ -187,8 +209,8 @@ export function requestCounter(
       countInWorker(line => session.command(line), endpoints, also, endpointsOf, formerServers),
     )
     for (const [endpoint, { isReachable, servers }] of requests) {
-      if (!isReachable) continue // it was taken out, so keep the names of its former servers
-      formerServers.delete(endpoint) // so that `set` adds it as the newest
+      if (!isReachable) continue // the endpoint was removed, so keep its remembered server names
+      formerServers.delete(endpoint) // so that `set` inserts it as the newest entry
       formerServers.set(endpoint, [...servers.keys()])
       const [oldest = ''] = formerServers.keys()
       if (formerServers.size > FORMER_MAX) formerServers.delete(oldest)
@@ -196,7 +218,7 @@ export function requestCounter(
     for (const pid of oldWorkerPids) {
       const command = (line: string) => askMaster(sockets.master, `@!${pid} ${line}`, options)
       for (const [endpoint, old] of await countInWorker(command, endpoints, also, endpointsOf)) {
-        // New clients do not reach an old worker.
+        // New clients never reach an old worker.
         const closed = { ...old, isOpen: false, isReachable: false }
         requests.set(endpoint, sumOf(requests.get(endpoint) ?? NO_REQUESTS, closed))
       }
@@ -206,14 +228,15 @@ export function requestCounter(
 }
 
 /**
- * Answers all waiting calls with one look at HAProxy. Fifty services that drain together would otherwise keep the
- * agent so busy that each response is late, and they would stop without one.
+ * Wraps `count` so that all pending calls share a single query to HAProxy. Otherwise, fifty services
+ * draining at once would keep the agent so busy that every result arrived late, and the services would
+ * stop without waiting for it.
  */
 function inBatches(count: CountRequests): CountRequests {
   const queue = new JobQueue()
   let next: { readonly endpoints: Set<string>; readonly counts: ReturnType<CountRequests> } | undefined
   const countNext = async () => {
-    await Promise.resolve() // `next` may not be set yet
+    await Promise.resolve() // yield first, because `next` may not be assigned yet
     const endpoints = [...(next?.endpoints ?? [])]
     next = undefined
     return count(endpoints)
@@ -227,7 +250,10 @@ function inBatches(count: CountRequests): CountRequests {
   }
 }
 
-/** @param formerServers undefined for an old worker */
+/**
+ * Counts the requests that are in progress on each endpoint in one worker.
+ * @param formerServers undefined for an old worker
+ */
 async function countInWorker(
   command: (line: string) => Promise<string>,
   endpoints: readonly string[],
@@ -249,7 +275,10 @@ async function countInWorker(
   return remainingRequests({ ...texts, sess }, endpoints, formerServers, endpointsOf)
 }
 
-/** The size of a request takes one command, so only this many requests of an endpoint are examined. */
+/**
+ * The maximum number of requests to examine per endpoint, because reading each request's size takes a
+ * separate command.
+ */
 const EXAMINED_REQUESTS_MAX = 30
 
 async function countTransfers(
@@ -269,9 +298,9 @@ async function countTransfers(
 }
 
 /**
- * Closes the sessions of the servers in `requests`. In the current worker, skips a server that is not in
- * `maint`, because its slot may already belong to a new server.
- * @param states the servers of the current worker. Undefined for an old worker, whose slots never change
+ * Closes the sessions of the servers in `requests`. In the current worker, a server that isn't in
+ * `maint` is skipped, because its slot may already belong to a new server.
+ * @param states the current worker's servers, or undefined for an old worker, whose slots never change
  */
 async function closeRequests(
   command: (line: string) => Promise<string>,
@@ -291,20 +320,23 @@ export function servingPoolsQuery(sockets: Sockets, clock: Clock): QueryServingP
       for (const pool of pools) {
         const [line] = showBackendsOf(await session.command(`show servers state ${pool}`))
         const addresses = line === undefined ? [] : servingIn(await session.command(line))
-        // Also adds a pool whose servers all use unix sockets, but with an empty list.
+        // A pool whose servers all use Unix sockets is still included, with an empty list.
         if (addresses.length > 0) serving.set(pool, addresses.filter(isIpAndPort))
       }
       return { worker, pools: serving }
     })
 }
 
-/** Reads the response to `show info`. Undefined if it lacks the pid or the uptime. */
+/** Parses the response to `show info`. Returns undefined if the PID or the uptime is missing. */
 export function workerOf(info: string): { readonly pid: number; readonly ageMs: number } | undefined {
   const [pid, seconds] = [numberIn(info, 'Pid'), numberIn(info, 'Uptime_sec')]
   return pid === undefined || seconds === undefined ? undefined : { pid, ageMs: seconds * 1_000 }
 }
 
-/** Reads the addresses of servers that are up or unchecked, have a weight, and are no backups. */
+/**
+ * Parses HAProxy's CSV statistics, and returns the addresses of the servers that can take requests.
+ * These are up or unchecked, have a nonzero weight, and aren't `backup` servers.
+ */
 export function servingIn(csv: string): string[] {
   const isServing = (row: (column: string) => string) =>
     /^(UP|no check)/.test(row('status')) && row('bck') === '0' && row('weight') !== '0'

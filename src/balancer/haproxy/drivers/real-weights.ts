@@ -2,10 +2,11 @@ import { parseAvoided, SHOW_AVOIDED } from '../file/avoid-host.ts'
 import type { RuntimeSession } from './runtime-socket.ts'
 
 /**
- * Finds the real weights of servers that HAProxy shows with a weight of 0 only because a retry is avoiding their host
- * (`file/avoid-host.ts`). Without this, the agent would take that weight for somebody's manual change.
+ * Finds the real weights of servers that HAProxy shows with a weight of 0 only because a retry is
+ * avoiding their host (see `file/avoid-host.ts`). Without this, the agent would mistake the zero weight
+ * for a manual change.
  * @param zeroed the servers that were just seen with a weight of 0, as `backend/server`
- * @returns the real weights of those that Lua knows
+ * @returns the real weight of each of these servers that the Lua script has a record of
  */
 export async function readRealWeights(
   session: RuntimeSession,

@@ -27,7 +27,7 @@ interface Asked {
   readonly method?: string
   readonly path?: string
   readonly body?: string
-  /** In pieces, without saying how long it will be. */
+  /** Sends the body in chunks, without a `Content-Length` header. */
   readonly chunked?: boolean
   readonly signal?: AbortSignal
   readonly headers?: Record<string, string>
@@ -66,7 +66,10 @@ function ask(
   })
 }
 
-/** Counts what it executes, `POST /x 2000`; can go and come back. */
+/**
+ * Starts a server that records the method, path and body size of each request that it executes, such as
+ * `POST /x 2000`. `go` stops the server, and `come` starts it again.
+ */
 async function ledgerServer(ip: string, respond = (response: ServerResponse) => void response.end()) {
   const executed: string[] = []
   const http = createServer((asked, response) => {
@@ -97,8 +100,11 @@ const WEB = {
   state: 'ready',
   liveness: 'alive',
 } as const
-const IP = '127.0.182.3' // ports of two files of tests may meet
-/** Finds a closed port soon. A server that is only slow on a busy machine passes it. */
+const IP = '127.0.182.3' // This file uses its own IP address, because two test files may choose the same port.
+/**
+ * A health check that detects a closed port quickly, but doesn't fail a server that is merely slow on a
+ * busy machine.
+ */
 const QUICK_CHECK = { http: '/up', interval: '100ms', timeout: '10s' }
 
 test.each(['slots', 'named'] as const)(
@@ -141,7 +147,7 @@ test.each(['slots', 'named'] as const)(
     const left = ask(site, { method: 'POST', path: '/left', body: 'x', signal: leaver.signal }).catch(
       () => 'left',
     )
-    await until(() => balancer.status().pools[0]?.waiting === 6) // the others wait in HAProxy
+    await until(() => balancer.status().pools[0]?.waiting === 6) // The other requests are waiting in HAProxy.
     leaver.abort()
     expect(await left).toBe('left')
     await until(() => balancer.status().pools[0]?.waiting === 5)
@@ -259,7 +265,8 @@ test('a request over the time or number limit gets a 503 with Retry-After and ke
     return { ...response, ms: performance.now() - startMs }
   })
   await Promise.race(times)
-  await until(() => balancer.status().pools[0]?.waiting === 2) // one has gone, and has not waited for the others
+  // The third request was refused without waiting for the other two.
+  await until(() => balancer.status().pools[0]?.waiting === 2)
   const responses = (await Promise.all(times)).toSorted((a, b) => a.ms - b.ms)
   expect(responses).toMatchObject(
     Array.from({ length: 3 }, () => ({ status: 503, retryAfter: '1', cookies: [] })),
@@ -336,13 +343,13 @@ test('if neither an agent nor a server comes, requests get a 503', async () => {
     expect(response).toMatchObject({ status: 503, retryAfter: '1' })
 })
 
-/** Requests may wait longer than by default, because a busy machine needs seconds for a reload. */
+/** Lets requests wait longer than the default, because a reload can take seconds on a busy machine. */
 const LONG_TIMEOUTS = { hold: { time: '30s' }, timeouts: { server: '60s' } }
 const ORDER = { actor: 'test', causes: [] }
 
 /**
- * A client without retries sends requests while a server goes and returns, and HAProxy is
- * reloaded.
+ * Sends a request every 10 ms, without retries, until `stop` is called. `stop` returns each request's
+ * status code or error message.
  */
 async function clientsOf(site: { host: string; port: number }, hasPosts: boolean) {
   const agents = Array.from({ length: 10 }, () => new Agent({ keepAlive: true, maxSockets: 1 }))
@@ -396,13 +403,15 @@ test.each([
     await isReady()
     await balancer.whenIdle()
     const { reloads } = balancer.status()
-    const clients = await clientsOf({ host: IP, port }, end === 'withdrawn') // who has a POST when he closes may have executed it
+    // A server that closes during a POST may have executed it, so the `closed` cases send no POSTs.
+    const clients = await clientsOf({ host: IP, port }, end === 'withdrawn')
     await until(() => first.executed.length > 20)
     if (end === 'closed') await first.go()
     balancer.setServers(end === 'withdrawn' ? [{ ...first.server, liveness: 'withdrawn' }] : [])
     await balancer.whenIdle()
     await until(() => (balancer.status().pools[0]?.waiting ?? 0) > 10)
-    if (end === 'withdrawn') await first.go() // what had its server before it was out of traffic is answered by now
+    // By now, the server has responded to all the requests that it got while it was in rotation.
+    if (end === 'withdrawn') await first.go()
     for (let nth = 1; nth <= applied; nth++) {
       await balancer.apply(
         {
@@ -423,7 +432,7 @@ test.each([
     await until(() => second.executed.filter(line => !line.includes('/up')).length > before + 50)
     const outcomes = await clients.stop()
     expect(outcomes.filter(outcome => outcome !== '200')).toEqual([])
-    await balancer.whenIdle() // a reload counts when HAProxy has said that it is over
+    await balancer.whenIdle() // A reload is only counted once HAProxy reports that it has finished.
     expect(balancer.status().reloads - reloads).toBeGreaterThanOrEqual(
       template === 'named' && back === 'another' ? applied + 1 : applied,
     )
@@ -519,8 +528,8 @@ test('waiting requests return to HAProxy if their pool no longer holds requests'
 })
 
 /**
- * The queue with a simulated HAProxy worker. The current worker has the pid 7, all others are
- * old.
+ * Starts a queue for a simulated HAProxy, whose current worker has PID 7. By default, `from` sends
+ * requests as the old worker with PID 6.
  */
 async function passing(addresses: () => readonly string[], more: Partial<QueuedPool> = {}) {
   const { queue, pool } = await queueFor(async () => servedAt(...addresses()))
@@ -563,7 +572,9 @@ test('if a server takes a request and does not answer, a GET is retried once, a 
   addresses = [`127.0.196.36:${freshPort()}`]
   const before = looks
   const waiting = from({ method: 'POST', path: '/c', body: 'x' })
-  await until(() => looks >= before + 2) // nobody looks while it is being passed on: it has met nobody, and waits on
+  // The queue doesn't poll while it forwards a request. So after two polls, the request has failed to
+  // connect and is waiting again.
+  await until(() => looks >= before + 2)
   addresses = [addressOf(good)]
   expect(await waiting).toMatchObject({ status: 200 })
   expect(good.executed).toEqual(['POST /c 1'])
@@ -580,7 +591,7 @@ test("a silent server gives a 504, and a server's 425 becomes a 503", async () =
   const address = () => [`${server.ip}:${server.port}`]
   const hurried = await passing(address, { forwardLimits: { connectMs: 250, responseMs: 300 } })
   expect(await hurried.from({ path: '/a' })).toMatchObject({ status: 504 })
-  // No time limit ends the next requests.
+  // Use a long timeout, so that it can't affect the following requests.
   const { from } = await passing(address, { forwardLimits: { connectMs: 250, responseMs: 600_000 } })
   const leaver = new AbortController()
   const left = from({ path: '/b', signal: leaver.signal }).catch(() => 'left')

@@ -26,17 +26,20 @@ import { forward, type ForwardLimits, HEADER_BYTES_MAX, WORKER_PID_HEADER } from
 /** A pool whose requests wait here while it has no server. */
 export interface QueuedPool {
   readonly name: string
-  /** The pool's routes and protections, as a text that a renaming keeps. Undefined if no route leads to the pool. */
+  /**
+   * A string that identifies the pool by its routes and protections, so it stays the same if the pool
+   * is renamed. Undefined if no route leads to the pool.
+   */
   readonly routesKey?: string | undefined
-  /** The unix socket of the pool's `backup` server in HAProxy. */
+  /** The path of the Unix socket that HAProxy uses as the pool's `backup` server. */
   readonly path: string
-  /** The socket of HAProxy's tarpit, where requests wait between two agents. */
+  /** The socket of HAProxy's tarpit, where requests wait while the agent restarts. */
   readonly tarpitPath: string
   /** The socket's owner, if it is not the agent's user. */
   readonly owner: WorkerUser | undefined
   readonly waitMsMax: number
   /**
-   * The time by which the queue must answer a request. It is a little less than HAProxy's
+   * How long the queue may take to respond to a request. This is slightly less than HAProxy's
    * `timeout server`.
    */
   readonly responseMsMax: number
@@ -48,10 +51,13 @@ export interface QueuedPool {
   readonly forwardLimits: ForwardLimits | undefined
 }
 
-/** A busy agent can be this late. A server that starts on the same host is a usual cause. */
+/**
+ * A safety margin for how late a busy agent can be, typically because a server is starting on the same
+ * host.
+ */
 const BUSY_MS = 2_000
 
-/** Returns the pools whose requests wait while there is no server. */
+/** Returns the queue settings of each pool whose requests may wait while it has no server. */
 export function queuedPools(config: BalancerConfig): QueuedPool[] {
   return Object.entries(config.pools).flatMap(([name, pool]) => {
     const { hold, timeouts } = pool
@@ -79,17 +85,19 @@ function routesKeyOf(name: string, { frontends, pools, extra }: BalancerConfig):
   return JSON.stringify([routes, protectionsOf(pool).map(key => [key, pool[key]]), extra.pools[name]])
 }
 
-/** The pools with servers in traffic, as HAProxy's current worker reports them. */
+/** The pools that have servers in rotation, according to HAProxy's current worker. */
 export interface ServingPools {
   /**
    * HAProxy's current worker. If it is undefined, the queue cannot recognize requests from old workers.
    */
   readonly worker: { readonly pid: number; readonly ageMs: number } | undefined
-  /** Maps each pool in traffic to the `ip:port`s of its servers. Unix sockets are left out. */
+  /**
+   * Maps each pool that has servers in rotation to their `ip:port` addresses. Unix sockets are omitted.
+   */
   readonly pools: ReadonlyMap<string, readonly string[]>
 }
 
-/** Asks HAProxy which of these pools have servers. If it throws, requests go on waiting. */
+/** Asks HAProxy which of these pools have servers. If the query throws, the requests keep waiting. */
 export type QueryServingPools = (pools: readonly string[]) => Promise<ServingPools>
 
 interface RequestQueueDeps {
@@ -98,33 +106,40 @@ interface RequestQueueDeps {
   readonly queryServingPools: QueryServingPools
 }
 
-/** The pause between two queries for a pool's servers in HAProxy, while requests wait. */
+/** How often HAProxy is asked for a pool's servers while requests are waiting. */
 const POLL_MS = 25
 /** Maximum number of requests released at once. More could overflow a server's listen queue. */
 const BATCH = 200
 /**
- * The memory limit for waiting requests. It fits 6,000 requests: ten seconds at 600 requests a second.
+ * The memory limit for waiting requests. It is enough for 6,000 requests, or ten seconds at 600
+ * requests per second.
  */
 const WAITING_BYTES_MAX = 96 * 2 ** 20
 /**
- * The memory that is counted for each request besides its content. Node.js needs 14 KB (measured) for a
- * request and its connection.
+ * The memory that is counted for each request in addition to its content. In measurements, Node.js
+ * needed 14 KB for a request and its connection.
  */
 const OVERHEAD_BYTES = 16_384
-/** Size of the kernel's queue for new connections. If it is full, HAProxy uses up a retry. */
+/**
+ * The size of the kernel's queue for new connections. If that queue is full, HAProxy's connection
+ * attempt fails and uses up a retry.
+ */
 const BACKLOG = 8_192
 /**
- * For this long after a reload, a request without a worker's pid is assumed to come from an old worker.
- * Such requests can arrive late, because an old worker first tries its dead servers.
+ * For this long after a reload, a request that carries no worker PID is assumed to come from an old
+ * worker. Such requests can arrive late, because an old worker tries its dead servers first.
  */
 const OLD_REQUESTS_MS = 15_000
-/** The pause between attempts to forward a request grows by this time, up to a second. */
+/**
+ * The delay between attempts to forward a request grows by this much with each attempt, up to one
+ * second.
+ */
 const BACKOFF_MS = 50
 const SAFE_METHOD = /^(GET|HEAD|OPTIONS)$/
 
 /** The state that the sockets of all pools share. */
 interface Shared {
-  /** The memory that requests use, from their arrival to their response. */
+  /** The total memory of the requests that have arrived and haven't received a response yet. */
   bytes: number
   /** The pools in which an operator has drained all servers. Their requests do not wait. */
   stoppedPools: ReadonlySet<string>
@@ -133,40 +148,44 @@ interface Shared {
   readonly listeners: Map<string, Listener>
 }
 
-/** A request without a response. It waits, or is being forwarded. */
+/** A request that hasn't received a response yet, because it is waiting or being forwarded. */
 interface HeldRequest {
   readonly request: IncomingMessage
   readonly response: ServerResponse
   readonly sinceMs: number
   readonly untilMs: number
-  /** The HAProxy worker that sent it, from `WORKER_PID_HEADER`. NaN if the header is missing. */
+  /**
+   * The PID of the HAProxy worker that sent the request, from `WORKER_PID_HEADER`. NaN if the header is
+   * missing.
+   */
   readonly workerPid: number
-  /** The visitor's address, from `X-Forwarded-For`. */
+  /** The client's address, from `X-Forwarded-For`. */
   readonly client: string
   readonly chunks: Buffer[]
   attempts: number
-  /** The earliest time of the next attempt to forward the request, in ms of the clock. */
+  /**
+   * The earliest time for the next attempt to forward the request, in milliseconds on the monotonic
+   * clock.
+   */
   notBeforeMs: number
-  /** True if a server took the request and did not answer. The server may have executed it. */
+  /** True if a server accepted the request but didn't respond, so it may have executed the request. */
   wasLost: boolean
 }
 
 /**
- * The request queue is the `backup` server of each pool in HAProxy. Requests wait here while the pool
- * has no other server. When another one is up, the request queue answers 425, and HAProxy sends the
- * request again. A request gets a 503 with `Retry-After` if it waits too long, if too many wait, or if
- * it is too large for HAProxy to retry.
+ * Holds requests while their pool has no server. HAProxy sends them here because the queue is each
+ * pool's `backup` server, named `muster_queue`. Once a real server is up, the queue responds with 425,
+ * which makes HAProxy retry the request. A request gets a 503 with `Retry-After` if it waits too long,
+ * if too many requests are waiting, or if it is too large for HAProxy to retry.
  *
- * While a pool's first server is starting, a request can wait longer than `timeouts.server`. The request
- * gets a 425 just before that timeout, and HAProxy sends it here again. HAProxy's `retries` limit the
+ * While a pool's first server is starting, a request can wait longer than `timeouts.server`. It gets a
+ * 425 just before that timeout, and HAProxy sends it here again. HAProxy's `retries` setting limits the
  * total wait, to 15 minutes by default.
  *
- * An old worker from before a reload does not know new servers. After a 425 it would only send the
- * request to the request queue again. So the request queue itself forwards such a request to a server of
- * the new worker. If that server cannot be reached, the request continues to wait. If the server closes
- * the connection without a response, a request with a safe method is retried once.
- *
- * In HAProxy's file, the queue of a pool is a server with the name `muster_queue`.
+ * An old worker from before a reload doesn't know about new servers, so after a 425 it would just send
+ * the request back to the queue. The queue therefore forwards such a request itself, to one of the new
+ * worker's servers. If that server can't be reached, the request keeps waiting. If the server closes
+ * the connection without responding, a request with a safe method is retried once.
  */
 export class RequestQueue {
   /** These listeners are called with the pool's name whenever a request begins to wait. */
@@ -179,7 +198,7 @@ export class RequestQueue {
     startingPools: new Set(),
     listeners: this.#listeners,
   }
-  /** Defined while a poll is planned or running. */
+  /** Set while a poll is scheduled or running. */
   #timer: Timer | undefined
   #isStopped = false
 
@@ -192,7 +211,10 @@ export class RequestQueue {
     return sumOf([...this.#listeners.values()], ({ waiting }) => waiting.size)
   }
 
-  /** Counts the requests that wait `now`, and those that have `ever` waited since the pool's socket was opened. */
+  /**
+   * Counts each pool's requests that are waiting (`now`), and the total that have waited since the
+   * pool's socket was opened (`ever`).
+   */
   countsByPool(): Map<string, { readonly now: number; readonly ever: number }> {
     const counts = new Map<string, { readonly now: number; readonly ever: number }>()
     for (const { pool, waiting, waitedCount } of this.#listeners.values())
@@ -201,12 +223,12 @@ export class RequestQueue {
     return counts
   }
 
-  /** Answers the requests of these pools with 503 at once, because no server is expected soon. */
+  /** Sets the pools whose requests get a 503 immediately, because no server is expected soon. */
   setStoppedPools(pools: ReadonlySet<string>): void {
     this.#shared.stoppedPools = pools
   }
 
-  /** Lets the requests of these pools wait longer than `hold.time`, because a server is starting. */
+  /** Sets the pools whose requests may wait longer than `hold.time`, because a server is starting. */
   setStartingPools(pools: ReadonlySet<string>): void {
     this.#shared.startingPools = pools
   }
@@ -215,7 +237,10 @@ export class RequestQueue {
     return this.#shared.startingPools.has(pool)
   }
 
-  /** Opens these pools' sockets, and closes all others. Logs an error if one does not open. */
+  /**
+   * Opens the sockets of these pools, and closes all other sockets. Logs an error if a socket can't be
+   * opened.
+   */
   async setPools(pools: readonly QueuedPool[]): Promise<void> {
     const paths = new Set(pools.map(({ path }) => path))
     const removed = [...this.#listeners].filter(([path]) => !paths.has(path))
@@ -224,7 +249,10 @@ export class RequestQueue {
     for (const pool of pools) await this.#open(pool)
   }
 
-  /** Sends waiting requests back to HAProxy. If HAProxy runs on, they wait in its tarpit for the next agent. */
+  /**
+   * Stops the queue, and hands the waiting requests back to HAProxy. If HAProxy keeps running, they
+   * wait in its tarpit until the next agent starts.
+   */
   async stop(): Promise<void> {
     this.#isStopped = true
     this.#timer?.cancel()
@@ -312,13 +340,13 @@ class Listener {
     const onRequest = (request: IncomingMessage, response: ServerResponse) =>
       this.#receive(request, response)
     this.#server = createServer(limits, onRequest)
-    this.#server.on('checkContinue', onRequest) // otherwise Node.js first answers 100 (Continue)
+    this.#server.on('checkContinue', onRequest) // otherwise Node.js would first respond with 100 Continue
     this.#server.on('clientError', (_error, socket) => void socket.destroy())
   }
 
   /**
-   * Opens a pool's socket. The socket is created under a temporary name and then renamed, so it replaces
-   * a former agent's socket without a gap.
+   * Opens a pool's socket. The socket is created under a temporary name and then renamed, so that it
+   * atomically replaces the previous agent's socket.
    */
   static async open(
     pool: QueuedPool,
@@ -330,7 +358,7 @@ class Listener {
     const path = `${pool.path}.new`
     await rm(path, { force: true })
     await once(listener.#server.listen({ path, backlog: BACKLOG }), 'listening')
-    listener.#server.on('error', () => undefined) // an accept failed; HAProxy tries again
+    listener.#server.on('error', () => undefined) // accepting a connection failed, and HAProxy will retry
     try {
       await chmod(path, 0o600)
       if (pool.owner !== undefined) await chown(path, pool.owner.uid, pool.owner.gid)
@@ -343,13 +371,20 @@ class Listener {
     return listener
   }
 
-  /** The pool whose servers get the waiting requests. After a renaming, that is the pool with the new name. */
+  /**
+   * The pool whose servers should get the waiting requests. If this pool was renamed, that is the pool
+   * with the new name.
+   */
   get target(): QueuedPool {
     if (this.pool.routesKey !== undefined || this.formerRoutesKey === undefined) return this.pool
     const all = [...this.#shared.listeners.values()]
     return (all.find(({ pool }) => pool.routesKey === this.formerRoutesKey) ?? this).pool
   }
 
+  /**
+   * Releases a batch of waiting requests if the pool has servers again. Each request is either handed
+   * back to HAProxy or forwarded directly.
+   */
   release({ worker, pools }: ServingPools): void {
     const { target } = this
     const addresses = pools.get(target.name)
@@ -357,32 +392,33 @@ class Listener {
     const nowMs = this.#clock.nowMs()
     const due = [...this.waiting].filter(({ notBeforeMs }) => notBeforeMs <= nowMs)
     for (const held of due.slice(0, BATCH)) {
-      // Old workers do not know new servers, and a retry stays in its pool. So the queue itself forwards these requests.
+      // The queue has to forward these requests itself, because an old worker doesn't know the new
+      // servers, and a retry by HAProxy can't switch to a renamed pool.
       if (target !== this.pool || this.#isFromOldWorker(held, worker))
         this.#forwardOrAnswer(held, addresses)
-      else this.#answer(held, 425) // the current worker sends it again
+      else this.#answer(held, 425) // makes the current worker retry the request
     }
   }
 
   #isFromOldWorker({ workerPid, sinceMs }: HeldRequest, worker: ServingPools['worker']): boolean {
     if (worker === undefined) return false
     if (!Number.isNaN(workerPid)) return workerPid !== worker.pid
-    // Without a pid, requests from before or soon after the reload count as an old worker's.
+    // If the request carries no PID, assume that it came from an old worker if it arrived before or
+    // shortly after the reload.
     const arrivedAfterReloadMs = worker.ageMs - (this.#clock.nowMs() - sinceMs)
     return arrivedAfterReloadMs < OLD_REQUESTS_MS
   }
 
   /**
-   * Forwards a request to a server, once its body is complete. Answers 503 or 425 if forwarding is
-   * impossible.
+   * Forwards a request to a server, once its body has arrived completely. Responds with 503 or 425 if
+   * the request can't be forwarded.
    */
   #forwardOrAnswer(held: HeldRequest, addresses: readonly string[]): void {
     const { forwardLimits } = this.target
     const address = addresses[this.#nextServer++ % addresses.length]
     const isTunnel = held.request.headers.upgrade !== undefined
     if (forwardLimits === undefined || address === undefined || isTunnel) {
-      // Without a pid, the request may be from the current worker, which can retry it after a
-      // 425.
+      // A request without a PID may have come from the current worker, which can retry it after a 425.
       const hasPid = !Number.isNaN(held.workerPid)
       this.#answer(held, hasPid ? 503 : 425)
     } else if (held.request.readableEnded) void this.#forward(held, address, forwardLimits)
@@ -393,7 +429,8 @@ class Listener {
     this.#forwardingCount++
     const { request, response, chunks } = held
     const complete = { request, response, body: Buffer.concat(chunks) }
-    // `forward` throws if Node.js refuses a header. The client gets a 502, maybe after a retry.
+    // `forward` throws if Node.js rejects a header. The client then gets a 502, possibly after one
+    // retry.
     const result = await forward(complete, address, limits, this.#clock).catch(() => 'lost' as const)
     this.#forwardingCount--
     if (result === 'done') return
@@ -419,7 +456,10 @@ class Listener {
     }
   }
 
-  /** Replaces the socket by a link to HAProxy's tarpit, without a gap. Does nothing if there is no tarpit. */
+  /**
+   * Atomically replaces the socket with a symlink to HAProxy's tarpit. Does nothing if there is no
+   * tarpit.
+   */
   async linkToTarpit(): Promise<void> {
     const { path, tarpitPath } = this.pool
     if ((await inodeOf(tarpitPath)) === undefined || !(await this.#ownsPath())) return
@@ -429,18 +469,18 @@ class Listener {
 
   async close(): Promise<void> {
     this.#isClosed = true
-    for (const held of this.waiting) this.#answer(held, 425) // HAProxy sends it again
+    for (const held of this.waiting) this.#answer(held, 425) // makes HAProxy retry the request
     const closed = new Promise<void>(resolve => this.#server.close(() => resolve()))
     if (await this.#ownsPath()) await rm(this.pool.path, { force: true })
     this.#server.closeIdleConnections()
-    // Forwarded requests still need their server's response.
+    // Wait longer if forwarded requests are still waiting for their server's response.
     const timeoutMs = this.#forwardingCount > 0 ? 2_000 : 100
     await Promise.race([closed, sleep(this.#clock, timeoutMs)])
     this.#server.closeAllConnections()
     await closed
   }
 
-  /** False if the path leads to the tarpit, or to the socket of the next agent. */
+  /** Returns false if the socket path now points to the tarpit, or to the next agent's socket. */
   async #ownsPath(): Promise<boolean> {
     return this.#inode !== undefined && (await inodeOf(this.pool.path)) === this.#inode
   }
@@ -459,7 +499,7 @@ class Listener {
       notBeforeMs: 0,
       wasLost: false,
     }
-    // `+ 2`: each name has a `: ` after it, and each value a line end.
+    // The extra 2 bytes are for the `: ` after each name, and for the line break after each value.
     const headerBytes = request.rawHeaders.reduce((sum, text) => sum + text.length + 2, 0)
     let receivedBytes = (request.url ?? '').length + headerBytes
     const bodyBytes = Number(request.headers['content-length'] ?? 0)
@@ -468,7 +508,8 @@ class Listener {
       this.waiting.delete(held)
       this.#shared.bytes -= OVERHEAD_BYTES + receivedBytes
     })
-    for (const stream of [request, response]) stream.on('error', () => undefined) // `close` follows
+    // Handled by the `close` event that follows.
+    for (const stream of [request, response]) stream.on('error', () => undefined)
     const isStopped = this.#shared.stoppedPools.has(this.pool.name)
     if (isStopped || receivedBytes + bodyBytes > RETRYABLE_BYTES_MAX) return this.#answer(held, 503)
     this.waiting.add(held)
@@ -477,7 +518,7 @@ class Listener {
     if (!this.waiting.has(held)) return
     this.waitedCount++
     request.on('data', (chunk: Buffer) => {
-      if (response.closed) return // its bytes have been given back
+      if (response.closed) return // the request's memory is no longer being counted
       receivedBytes += chunk.length
       this.#shared.bytes += chunk.length
       if (receivedBytes > RETRYABLE_BYTES_MAX) this.#answer(held, 503)
@@ -492,8 +533,8 @@ class Listener {
   }
 
   /**
-   * Makes room in the queue: refuses the newest request of the client with the most waiting requests. So
-   * one client cannot take the whole queue.
+   * Makes room in the queue by refusing the newest request of the client that has the most waiting
+   * requests. This keeps a single client from filling the whole queue.
    */
   #refuseOne(): void {
     const counts = new Map<string, number>()
@@ -528,8 +569,8 @@ async function inodeOf(path: string): Promise<number | undefined> {
 }
 
 /**
- * Returns the visitor's address: the last entry of `X-Forwarded-For`, which HAProxy has added. An IPv6
- * address is cut to its first four groups, which is roughly its /64 network.
+ * Returns a key that identifies the client, based on the last `X-Forwarded-For` entry, which HAProxy
+ * added. For IPv6, only the address's /64 prefix is used.
  */
 function visitorOf({ headers }: IncomingMessage): string {
   const address = String(headers['x-forwarded-for']).split(',').at(-1) ?? ''

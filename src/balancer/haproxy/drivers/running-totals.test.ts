@@ -14,7 +14,7 @@ afterEach(endAll)
 
 test('the agent says so if HAProxy drops lines of the access log', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'dropped-'))
-  const accessLog = join(directory, 'pipe') // nobody reads it, so it is full after 64 KiB
+  const accessLog = join(directory, 'pipe') // Nothing reads from this pipe, so it is full after 64 KiB.
   execFileSync('mkfifo', [accessLog])
   const pipe = await open(accessLog, 'r+')
   endings.push(
@@ -26,7 +26,8 @@ test('the agent says so if HAProxy drops lines of the access log', async () => {
   const pools = poolsOf({ web: { hold: { time: '0s' } } })
   const { start, port } = await rig({ pools }, { log, accessLog })
   const balancer = await start()
-  const sample = () => until(() => balancer.counters().then(Boolean, () => false)) // a busy HAProxy can answer too late
+  // Retry, because a busy HAProxy may respond too late.
+  const sample = () => until(() => balancer.counters().then(Boolean, () => false))
   await sample()
   expect(warnings.join()).not.toContain('dropped log lines')
 

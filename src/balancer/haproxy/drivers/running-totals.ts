@@ -25,21 +25,24 @@ const SUMS = [
 
 type Sums = Record<(typeof SUMS)[number], number>
 
-/** The counters of a backend in all workers. */
+/** A backend's counters, summed over all workers. */
 export interface BackendTotals extends BackendCounters {
-  /** Requests and tunnels in workers from before a reload. They are not part of `open`. */
+  /**
+   * The number of requests and tunnels that are open in workers from before a reload. They aren't
+   * included in `open`.
+   */
   readonly openInOldWorkers: number
 }
 
 const TIMEOUT_MS = 1_000
 /**
- * The delay before a replaced worker's counters are read once more. In this time, busy clients send one
- * last request on each of their idle connections to that worker.
+ * How long to wait before reading a replaced worker's counters one last time. During this time, busy
+ * clients send a final request on each of their idle connections to that worker.
  */
 const LAST_REQUESTS_MS = 250
 /**
- * Each sample reads the counters of this many old workers, the newest ones. It also reads one of the
- * remaining workers, in turn. That is enough, because those workers have only long streams left.
+ * How many of the newest old workers are read for every sample. The remaining old workers are read in
+ * rotation, one per sample, which is enough because they only have long-running streams left.
  */
 const OLD_WORKERS_READ = 2
 const WORKERS_KEPT = 16
@@ -49,13 +52,15 @@ const WARNING_PAUSE_MS = 10_000
 const DROPPED_LOGS =
   'HAProxy dropped log lines, so the access log has gaps. This happens when HAProxy is too busy; requests are not affected'
 
-/** Adds up the counters of all workers. HAProxy itself counts from 0 after each reload. */
+/**
+ * Adds up the counters of all workers, because HAProxy's own counters restart from 0 after each reload.
+ */
 export class RunningTotals {
-  /** The connections that `limitLines` has refused, up to the last `read`. */
+  /** The number of connections that the rules from `limitLines` refused, as of the last `read`. */
   refused = 0
   readonly #sockets: Sockets
   readonly #options: { readonly clock: Clock; readonly timeoutMs: number }
-  /** The last counters of each worker, by its pid and the backend. */
+  /** The last counters that were read from each worker, keyed by PID and then by backend. */
   readonly #workers = new Map<
     number | undefined,
     { backends: Map<string, BackendCounters>; refused: number }
@@ -63,10 +68,10 @@ export class RunningTotals {
   #totals = new Map<string, Sums>()
   /**
    * Open socket sessions with the workers that a reload is replacing. An open session keeps its worker
-   * alive, so its last counters can still be read.
+   * alive, so that the worker's final counters can still be read.
    */
   readonly #held = new Set<RuntimeSession>()
-  /** The counters that each worker from before a reload has last reported, by its pid. */
+  /** The counters that each old worker last reported, keyed by PID. */
   readonly #old = new Map<number, readonly BackendCounters[]>()
   #isReadingOld = false
   #turn = 0
@@ -81,9 +86,9 @@ export class RunningTotals {
   }
 
   /**
-   * Returns the counters of the current worker's backends, plus the counts of earlier workers since the
-   * first call of this method.
-   * @param oldPids the workers from before a reload, the newest first
+   * Returns the counters of the current worker's backends, plus what earlier workers counted since this
+   * method was first called.
+   * @param oldPids the workers from before a reload, newest first
    * @throws RuntimeSocketError
    */
   async read(oldPids: readonly number[] = []): Promise<BackendTotals[]> {
@@ -105,11 +110,13 @@ export class RunningTotals {
 
   /** Runs a reload, and reads the final counters of the worker that the reload replaces. */
   async across<T>(reload: () => Promise<T>): Promise<T> {
-    if (this.#workers.size === 0) return await reload() // nobody counts
+    // No counters have been read, so there are none to preserve.
+    if (this.#workers.size === 0) return await reload()
     const { admin } = this.#sockets
     const session = admin && (await openRuntimeSession(admin, this.#options).catch(() => undefined))
     if (!session) {
-      await this.read().catch(() => undefined) // the master's socket cannot keep a worker
+      // Read now, because a session through the master socket can't keep the worker alive.
+      await this.read().catch(() => undefined)
       return await reload()
     }
     this.#held.add(session)
@@ -123,7 +130,10 @@ export class RunningTotals {
     }
   }
 
-  /** HAProxy never waits for its log. It drops a line if another thread is writing one for too long. */
+  /**
+   * Logs a warning if HAProxy dropped log lines. HAProxy never blocks on its log, so it drops a line if
+   * another thread takes too long to write one.
+   */
   #warnOfDroppedLogs(info: string): void {
     const [pid = 0, dropped = 0] = [numberIn(info, 'Pid'), numberIn(info, 'DroppedLogs')]
     const lines = dropped - (pid === this.#warned.pid ? this.#warned.dropped : 0)
@@ -141,8 +151,8 @@ export class RunningTotals {
   }
 
   /**
-   * Reads the counters of old workers in the background, because an old worker may hang. Their numbers are
-   * in the next sample.
+   * Reads the counters of old workers. This runs in the background because an old worker may hang, so
+   * the results appear in the next sample.
    */
   async #readOld(pids: readonly number[]): Promise<void> {
     for (const pid of this.#old.keys()) if (!pids.includes(pid)) this.#old.delete(pid)
@@ -155,7 +165,8 @@ export class RunningTotals {
       const response = askMaster(this.#sockets.master, `@!${pid} ${SHOW_BACKENDS}`, this.#options)
       const backends = parseBackends(await response.catch(() => ''))
       this.#old.set(pid, backends)
-      if (this.#workers.has(pid)) this.#add(pid, backends) // the counts of others are older than this agent
+      // Skip workers that were never read while active, because their counts predate this agent.
+      if (this.#workers.has(pid)) this.#add(pid, backends)
     }
     this.#isReadingOld = false
   }
@@ -163,7 +174,7 @@ export class RunningTotals {
   async #ask(session: RuntimeSession) {
     const info = await session.command('show info')
     const backends = parseBackends(await session.command(SHOW_BACKENDS))
-    const table = await session.command(`show table ${REFUSED_TABLE}`) // a user's template may lack it
+    const table = await session.command(`show table ${REFUSED_TABLE}`) // a custom template may lack this table
     this.#add(numberIn(info, 'Pid'), backends, Number(/conn_cnt=(\d+)/.exec(table)?.[1] ?? 0))
     return { backends, info, connections: numberIn(info, 'CurrConns') }
   }

@@ -23,7 +23,7 @@ afterEach(async () => {
   rmSync(folder, { recursive: true, force: true })
 })
 
-/** An HAProxy that answers each line as it is told to. */
+/** Starts a fake HAProxy socket that calls `answer` for each line that it receives. */
 async function haproxy(answer: (line: string, socket: Socket) => void): Promise<void> {
   const server = createServer(socket => {
     sockets.push(socket)

@@ -2,15 +2,18 @@ import { connect, type Socket } from 'node:net'
 import { type Clock, quote, type Timer } from '../../../base/tools/index.ts'
 import { RuntimeSocketError, UnknownReplyError } from '../config/errors.ts'
 
-/** A session with one worker. Keep it short: after a reload, it still reaches the old worker. */
+/**
+ * A session with one worker. Keep sessions short, because after a reload an open session still talks to
+ * the old worker.
+ */
 export interface RuntimeSession {
-  /** True if a text of several lines, such as a certificate, can follow a command. */
+  /** True if a multi-line payload, such as a certificate, can follow a command. */
   readonly takesPayload: boolean
   /**
    * Sends one command, and returns HAProxy's reply.
-   * @param payload a text of several lines, such as a certificate. `line` must then end in `<<`
-   * @throws RuntimeSocketError if the connection ends, or the reply takes too long. Also if `line` or
-   * `payload` is too long, or contains a second command
+   * @param payload multi-line data, such as a certificate. `line` must then end with `<<`.
+   * @throws RuntimeSocketError if the connection closes or the reply takes too long, or if `line` or
+   *   `payload` is too long or contains a second command
    * @throws UnknownReplyError if there is a payload, but `takesPayload` is false
    */
   command(line: string, payload?: string): Promise<string>
@@ -18,21 +21,21 @@ export interface RuntimeSession {
 
 interface SocketOptions {
   readonly clock: Clock
-  /** Time limit for each reply. The first one includes the time to connect. */
+  /** The timeout for each reply. For the first reply, it includes the time to connect. */
   readonly timeoutMs: number
 }
 
 /** The size limit of a reply. The statistics of 20,000 servers are 5 MB. */
 const REPLY_BYTES_MAX = 16 * 1024 * 1024
-/** The size limit of a command. It is far below the 15 KiB at which HAProxy 2.6 stops answering. */
+/** The size limit for a command. It is well below the 15 KiB at which HAProxy 2.6 stops responding. */
 const COMMAND_BYTES_MAX = 8_000
 /** The end of each reply in prompt mode. */
 const PROMPT = '\n> '
-/** The size limit of a payload: a little less than the 16 300 bytes that HAProxy takes. */
+/** The size limit for a payload, which is slightly less than the 16,300 bytes that HAProxy accepts. */
 const PAYLOAD_BYTES_MAX = 16_200
 /**
- * The master's response if the worker has ended. Since HAProxy 3.1, the master also gives this response
- * while the worker has not loaded its file yet.
+ * The master's response if the worker has exited. Since HAProxy 3.1, the master also gives this
+ * response while the worker is still loading its configuration.
  */
 const NO_WORKER = "Can't find the target PID"
 
@@ -41,11 +44,15 @@ interface PendingReply {
   reject(error: Error): void
 }
 
-/** Opens the admin socket in prompt mode. @throws RuntimeSocketError */
+/**
+ * Opens the admin socket in prompt mode.
+ * @throws RuntimeSocketError
+ */
 export async function openRuntimeSession(path: string, options: SocketOptions): Promise<SocketSession> {
   const session = new SocketSession(path, options)
   try {
-    // One command at a time would make the reconciler 10 % slower with a small pool.
+    // Send both commands together. Waiting for each reply would make the reconciler 10% slower with a
+    // small pool.
     await Promise.all(['prompt', 'set severity-output number'].map(line => session.command(line)))
     return session
   } catch (failure) {
@@ -62,9 +69,15 @@ class SocketSession implements RuntimeSession {
   readonly #pending: PendingReply[] = []
   /** The received text that does not end in a prompt yet. */
   #received = ''
-  /** The end of `#received`. `#received.endsWith()` would copy the whole text for each chunk. */
+  /**
+   * The last few characters of `#received`. They are kept separately because `#received.endsWith()`
+   * would copy the whole string for every chunk.
+   */
   #lastCharacters = ''
-  /** Makes the error for further commands. Undefined while the session is open. */
+  /**
+   * Creates the error with which commands are rejected once the session has closed. Undefined while the
+   * session is open.
+   */
   #failure: (() => RuntimeSocketError) | undefined
   #timer: Timer | undefined
 
@@ -101,7 +114,7 @@ class SocketSession implements RuntimeSession {
     this.#timer?.cancel()
     const replies = this.#received.slice(0, -PROMPT.length).split(PROMPT)
     this.#received = ''
-    // HAProxy answers each line of a payload with `+ `.
+    // HAProxy echoes a `+ ` prompt for each line of a payload, so strip those from the reply.
     for (const reply of replies) this.#pending.shift()?.resolve(reply.replace(/^(?:\n|\+ )+|\n+$/g, ''))
     if (this.#pending.length > 0) this.#startTimer()
   }
@@ -110,7 +123,8 @@ class SocketSession implements RuntimeSession {
     const { clock, timeoutMs } = this.#options
     this.#timer?.cancel()
     this.#timer = clock.after(timeoutMs, () => {
-      // After a stall of this process, timers run before the events of sockets. The reply may be there.
+      // After this process stalls, timers fire before socket events. Wait one more turn of the event
+      // loop, because the reply may already have arrived.
       const last = setImmediate(() => this.#end(`no response within ${timeoutMs} ms`))
       this.#timer = { cancel: () => clearImmediate(last) }
     })
@@ -125,8 +139,8 @@ class SocketSession implements RuntimeSession {
 }
 
 /**
- * Tells whether HAProxy reads the line and its payload as one command. An empty line would end the
- * payload.
+ * Returns true if HAProxy would read the line and its payload as a single command. For example, an
+ * empty line would end the payload early.
  */
 function isSingleCommand(line: string, payload = ''): boolean {
   const isLine = !/[\n\r;]|\\(?! )/.test(line) // commands use a backslash only to escape a space
@@ -137,9 +151,9 @@ function isSingleCommand(line: string, payload = ''): boolean {
 }
 
 /**
- * Sends one command to the master, and `quit`, so that the master closes the connection.
+ * Sends one command to the master, followed by `quit` so that the master closes the connection.
  * @returns the reply, which is empty for `reload` in HAProxy 2.6
- * @throws RuntimeSocketError if the socket cannot be reached, or does not answer in time
+ * @throws RuntimeSocketError if the socket is unreachable, or doesn't respond in time
  */
 export function askMaster(
   path: string,
@@ -169,7 +183,10 @@ export function askMaster(
   })
 }
 
-/** A session through the master, which passes commands after `@1` on to the current worker. */
+/**
+ * Creates a session that goes through the master, which forwards commands prefixed with `@1` to the
+ * current worker.
+ */
 function masterSession(path: string, options: SocketOptions): RuntimeSession {
   return {
     takesPayload: false,
@@ -190,8 +207,9 @@ export interface Sockets {
 }
 
 /**
- * Opens a session with the worker that serves, over its own socket or else through the master.
- * @throws RuntimeSocketError if neither socket answers
+ * Runs a callback in a session with the active worker. The session uses the admin socket if possible,
+ * and otherwise goes through the master.
+ * @throws RuntimeSocketError if neither socket responds
  */
 export async function withSession<T>(
   { admin, master }: Sockets,

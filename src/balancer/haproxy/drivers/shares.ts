@@ -1,4 +1,7 @@
-/** Reads and renews the shares of visitors, which the lines of `turns.ts` count. */
+/**
+ * Reads and renews each client's share of a pool, which is the number of unanswered requests that the
+ * client may have. The HAProxy rules from `turns.ts` count these requests.
+ */
 import { networkTest } from '../../../base/tools/index.ts'
 import { poolOf } from '../../pool/index.ts'
 import { LIMITED_TABLE, TURNS_TABLE } from '../config/config.ts'
@@ -9,16 +12,19 @@ import type { RuntimeSession } from './runtime-socket.ts'
 
 export interface Share extends PoolVisitor {
   readonly key: string
-  /** The requests that count against the share. */
+  /** The number of requests that count against the share. */
   readonly used: number
 }
 
-/** A slower upload trickles. */
+/** An upload that is slower than this counts as trickling. */
 const UPLOAD_BYTES_PER_S_MIN = 32_000
-/** The limit of uploads whose speed is read in one look. */
+/** The maximum number of uploads whose speed is measured in one check. */
 const UPLOADS_MAX = 200
 
-/** Lists the shares that are half used, so that they can grow before a request waits. After a flood, any use counts. */
+/**
+ * Lists the shares that are at least half used, so that they can be renewed before a request has to
+ * wait. A client that was limited for flooding is listed as soon as it uses any of its share.
+ */
 export async function usedShares(haproxy: RuntimeSession): Promise<Share[]> {
   const show = async (table: string) => tableRows(await haproxy.command(`show table ${table}`))
   const shares = (await show(`${TURNS_TABLE} data.gpc0 ge ${UNANSWERED.uploads / 2}`))
@@ -32,10 +38,11 @@ export async function usedShares(haproxy: RuntimeSession): Promise<Share[]> {
 }
 
 /**
- * Clears the counts, unless HAProxy's queue shows that the servers are full. Uploads that trickle go on counting,
- * because a probe shows only one free worker, and such an upload would keep it.
- * @param proxies the trusted networks. An upload that comes from there can be any visitor's
- * @returns false if no share has grown
+ * Renews shares by resetting their request counts, unless HAProxy's queue shows that the servers are at
+ * capacity. Trickling uploads keep counting, because a successful probe only proves that one worker is
+ * free, and such an upload would tie that worker up.
+ * @param proxies the trusted proxies' networks. An upload from a proxy could belong to any client.
+ * @returns false if no share was renewed
  */
 export async function renewShares(
   haproxy: RuntimeSession,
@@ -68,7 +75,10 @@ async function tricklingUploads(haproxy: RuntimeSession, pool: string): Promise<
   return uploads.filter((_, index) => bytesPerSecond(dumps[index] ?? '') < UPLOAD_BYTES_PER_S_MIN)
 }
 
-/** Reads the mean speed of a request from `show sess ID`. It is 0 after an hour, and for an unknown text. */
+/**
+ * Computes a request's average speed from the output of `show sess ID`. Returns 0 if the request is
+ * more than an hour old, or if the output can't be parsed.
+ */
 function bytesPerSecond(dump: string): number {
   const [, minutes = 0, seconds = 0, bytes = 0] =
     / age=(?:(\d+)m)?(?:(\d+)s)?\).*? req=[^\n]* total=(\d+)/s.exec(dump) ?? []

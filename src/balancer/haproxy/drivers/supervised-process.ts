@@ -1,8 +1,8 @@
-/** How to run HAProxy. The fields are those of a service in the supervisor. */
+/** Describes how to run HAProxy, with the same fields as a service of the supervisor. */
 export interface HaproxySpec {
   readonly name: 'haproxy'
   readonly command: readonly string[]
-  /** SIGTERM ends HAProxy at once. SIGUSR1 ends it after the last connection. */
+  /** SIGTERM stops HAProxy immediately, while SIGUSR1 lets it exit once its last connection closes. */
   readonly stopSignal: 'SIGTERM' | 'SIGUSR1'
   readonly stopTimeoutMs: number
 }
@@ -14,18 +14,21 @@ interface HaproxyProcessStatus {
 }
 
 /**
- * HAProxy as a service of the supervisor. The supervisor restarts HAProxy when it dies, never
- * runs two of them, and adopts the HAProxy of a former agent.
+ * HAProxy as a supervised service. The supervisor restarts HAProxy if it dies, never runs two copies,
+ * and adopts the process that the previous agent started.
  */
 export interface HaproxyProcess {
   /**
-   * Starts HAProxy if it does not run. Resolves before HAProxy is ready.
-   * @param runningPid a running master, which is adopted even if another process started it
+   * Starts HAProxy unless it is already running. Doesn't wait for HAProxy to be ready.
+   * @param runningPid the PID of a running master, which is adopted even if another process started it
    */
   start(spec: HaproxySpec, runningPid?: number): Promise<void>
   status(): HaproxyProcessStatus
-  /** Stops HAProxy by the signal in its spec. Resolves when HAProxy has ended. */
+  /** Stops HAProxy with the signal from its spec, and resolves once it has exited. */
   stop(): Promise<void>
-  /** Calls `listener` when `status()` changes. @returns a function that removes the listener */
+  /**
+   * Calls `listener` whenever `status()` changes.
+   * @returns a function that removes the listener
+   */
   onChange?(listener: () => void): () => void
 }

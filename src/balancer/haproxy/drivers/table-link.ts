@@ -1,8 +1,8 @@
 /**
- * Connects this HAProxy to the HAProxy of another balancer, so that they share their stick tables. They
- * speak HAProxy's peers protocol 2.1 (`doc/peers.txt` in its source). Each agent does the handshake with
- * its own HAProxy, under the name of a link from `file/peers.ts`. After the handshake, the protocol is
- * the same in both directions. So the agents only relay the messages.
+ * Connects this HAProxy to another load balancer's HAProxy, so that they share their stick tables. They
+ * use version 2.1 of HAProxy's peers protocol (`doc/peers.txt` in HAProxy's source). Each agent
+ * performs the handshake with its local HAProxy, using a link name from `file/peers.ts`. After the
+ * handshake the protocol is symmetric, so the agents only have to relay messages.
  */
 import { connect, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
@@ -10,45 +10,57 @@ import { type Clock, deferred, type Timer } from '../../../base/tools/index.ts'
 import { linkName, PEERS } from '../file/peers.ts'
 
 export interface TableLink {
-  /** Resolves when the other HAProxy has sent all its entries. Stays pending if the link ends before. */
+  /**
+   * Resolves once the other HAProxy has sent all its entries. Never resolves if the link closes before
+   * that.
+   */
   readonly learned: Promise<void>
-  /** Resolves when the link has ended, as at each reload of either HAProxy. Both connections are closed then. */
+  /**
+   * Resolves once the link and both of its connections are closed. This happens, for example, whenever
+   * either HAProxy reloads.
+   */
   readonly ended: Promise<void>
   close(): void
 }
 
 const GREETED = '200\n'
-/** A message begins with its class and its type. These are types of the class `CONTROL`. */
+/**
+ * Every message starts with a class and a type. These constants are the control class, followed by
+ * three of its message types.
+ */
 const [CONTROL, RESYNC_REQUEST, RESYNC_FINISHED, RESYNC_PARTIAL] = [0, 0, 1, 2]
-/** The lowest type of a message that has a length and a body. */
+/** Messages with this type or a higher one have a length and a body. */
 const TYPE_WITH_BODY = 128
-/** The size limit of a message. A real one must fit into HAProxy's buffer, which has 16 KiB by default. */
+/**
+ * The size limit for a message. A legitimate message has to fit into HAProxy's buffer, which is 16 KiB
+ * by default.
+ */
 const MESSAGE_BYTES_MAX = 2 ** 20
 /**
- * A new link waits this long before it requests a full resync. So both sides can first send their latest
- * changes. Otherwise the resync would overwrite these changes with older entries.
+ * How long a new link waits before it requests a full resync. The delay lets both sides send their
+ * latest changes first, which the resync would otherwise overwrite with older entries.
  *
- * Each link needs a full resync, because at a reload HAProxy forgets which entries it has not sent yet.
- * HAProxy itself requests a resync only in its first seconds.
+ * Every link needs a full resync, because a reload makes HAProxy forget which entries it hasn't sent
+ * yet. HAProxy itself only requests a resync in the first seconds after it starts.
  */
 const RESYNC_AFTER_MS = 100
 /**
- * The agent closes a link if the other side sends nothing for this long. A live HAProxy sends a
- * heartbeat after 3 s of silence. The agent must do this check, because HAProxy does not notice missing
- * heartbeats while it has entries to send.
+ * The agent closes a link if the other side sends nothing for this long. A working HAProxy sends a
+ * heartbeat after 3 s of silence. The agent has to check this itself, because HAProxy doesn't notice
+ * missing heartbeats while it has entries to send.
  */
 const SILENCE_MS_MAX = 4_000
 /**
- * The pause between two reads from HAProxy, which sends a table entry for each request. With this pause,
- * the agent wakes at most 200 times a second.
+ * The delay between two reads from HAProxy, which sends a table update for every request. The delay
+ * ensures that the agent wakes up at most 200 times per second.
  */
 const BATCH_PAUSE_MS = 5
 const BATCH_BYTES_MAX = 2 ** 18
 
 /**
- * Links the stick tables of the local HAProxy to those of another balancer. The agents on both sides
+ * Links the local HAProxy's stick tables to those of another load balancer. The agents on both sides
  * call this function.
- * @param remote a stream to the other agent. It is closed when the link ends
+ * @param remote a stream to the other agent, which is closed when the link ends
  */
 export function linkTables(
   remote: Duplex,
@@ -93,8 +105,9 @@ export function linkTables(
 }
 
 /**
- * Connects to a unix socket, and reads from it in batches. The next read follows `BATCH_PAUSE_MS` after
- * `onBytes` has called `done`. Pausing an ordinary stream is not enough, because it would go on reading.
+ * Connects to a Unix socket, and reads from it in batches. The next read happens `BATCH_PAUSE_MS` after
+ * `onBytes` calls `done`. Pausing an ordinary stream wouldn't work, because the stream would keep
+ * reading into its buffer.
  */
 function connectInBatches(
   path: string,
@@ -111,8 +124,8 @@ function connectInBatches(
 }
 
 /**
- * Relays the messages of the peers protocol. Writes only whole messages, so that the agent can insert
- * its own message between them.
+ * Relays peers protocol messages from one stream to another. Only complete messages are written, so
+ * that the agent can insert a message of its own between them.
  */
 function passMessages(from: Duplex, to: Duplex, onControl: (type: number | undefined) => void): void {
   let rest: Buffer = Buffer.alloc(0)
@@ -136,7 +149,8 @@ function passMessages(from: Duplex, to: Duplex, onControl: (type: number | undef
  */
 function messageEnd(bytes: Uint8Array, start: number): number {
   if ((bytes[start + 1] ?? 0) < TYPE_WITH_BODY) return start + 2
-  // HAProxy's numbers: a first byte from 240 on, and each later one from 128 on, says that another follows.
+  // The length is a variable-length integer in HAProxy's encoding. Another byte follows if the first
+  // byte is at least 240, or if a later byte is at least 128.
   let position = start + 2
   let length = bytes[position++] ?? Number.POSITIVE_INFINITY
   for (let factor = 16, hasMore = length >= 240; hasMore; factor *= 128) {

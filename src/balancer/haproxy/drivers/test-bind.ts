@@ -3,10 +3,10 @@ import { hasCode, listenProblem } from '../../../base/tools/index.ts'
 import { BindError } from '../config/errors.ts'
 
 /**
- * Tests whether HAProxy can listen on these addresses, by listening on each `ip:port` for a
- * moment. `haproxy -c` does not test this, and when a reload fails, HAProxy refuses connections
- * for two seconds. Skips host names and unix sockets.
- * @param current the addresses that HAProxy uses now. A new worker can share their ports
+ * Tests whether HAProxy can listen on these addresses, by briefly listening on each `ip:port`. This is
+ * needed because `haproxy -c` doesn't test it, and a failed reload makes HAProxy refuse connections for
+ * two seconds. Host names and Unix sockets are skipped.
+ * @param current the addresses that HAProxy is listening on now, whose ports a new worker can share
  * @throws BindError
  */
 export async function assertBindable(wanted: readonly string[], current: readonly string[] = []) {
@@ -20,14 +20,15 @@ export async function assertBindable(wanted: readonly string[], current: readonl
     if (isIP(ip) === 0) continue
     const failure = await bindFailure(ip, Number(port))
     if (failure === undefined) continue
-    if (hasCode(failure, 'EADDRINUSE') && currentPorts.has(port)) continue // HAProxy itself uses it
+    if (hasCode(failure, 'EADDRINUSE') && currentPorts.has(port)) continue // HAProxy itself is using the port
     const reason = listenProblem(failure, { ip, port: Number(port) })
     throw new BindError(`cannot listen on ${address}: ${reason}. Nothing was changed`, address)
   }
 }
 
 /**
- * Tells whether the kernel has IPv6. The host needs no IPv6 address yet, because it may get one later.
+ * Returns true if the kernel supports IPv6. The host doesn't need to have an IPv6 address, because it
+ * may get one later.
  */
 export async function hasIpv6(): Promise<boolean> {
   return (await bindFailure('::', 0)) === undefined

@@ -1,10 +1,13 @@
 /**
- * Affinity during a deploy: the scripts and fetches of a page go to the server that made the page. Another
- * release does not know its scripts, even if it has the files: Next.js lists them only at its start.
+ * Provides affinity during a deploy, so that a page's requests for scripts and data go to the server
+ * that served the page. A different release wouldn't serve the page's scripts even if it had the files,
+ * because Next.js only lists them at startup.
  *
- * A cookie names the server by an id that all balancers derive from its address. The agent keeps two entries
- * for each server in a stick table: from the slot to the id, and back. They expire, so without a deploy the
- * rules do nothing. HAProxy's own `cookie` and `stick` do not fit, because they also lead to a drained server.
+ * A cookie identifies the server by an ID that every load balancer derives from the server's address.
+ * For each server, the agent keeps two entries in a stick table: one maps the slot to the ID, and the
+ * other maps the ID to the slot. The entries expire, so the rules have no effect outside a deploy.
+ * HAProxy's built-in `cookie` and `stick` aren't suitable, because they also send requests to drained
+ * servers.
  */
 import { applicationOf } from '../../../cluster/tags/tags.ts'
 import type { Server } from '../../pool/index.ts'
@@ -16,14 +19,16 @@ export const AFFINITY_TABLE_LINES = [
   '    stick-table type string len 64 size 100k expire 10s store gpt0',
 ]
 
-/** The longest watch of a canary. */
+/** The lifetime of the affinity cookie, which matches the longest possible canary check. */
 const COOKIE_AGE_S = 3_600
 
 /**
- * Returns the rules for both backends of an application's pool. A sticky pool needs none.
+ * Returns the affinity rules for both backends of an application's pool. A pool with sticky sessions
+ * doesn't need them.
  *
- * A page load is balanced as ever, so the canary gets its share. All pages of a browser share the cookie, so a
- * frame, a prefetch or a form must not move it to another server.
+ * Page loads are balanced as usual, so that the canary gets its share of the traffic. Because all pages
+ * in a browser share the cookie, a frame, a prefetch or a form submission must not move it to another
+ * server.
  */
 export function affinityLines(pool: string, { sticky }: PoolSettings): string[] {
   if (applicationOf(pool) === '' || sticky !== null) return []
@@ -45,7 +50,10 @@ export function affinityLines(pool: string, { sticky }: PoolSettings): string[] 
   ]
 }
 
-/** Returns the commands that renew a server's entries. Its id leads to its slot only while it should take requests. */
+/**
+ * Returns the commands that renew a server's entries in the affinity table. The server's ID only maps
+ * to its slot while the server should receive requests.
+ */
 export function affinityCommands({ key, wanted, decision }: Readonly<Server>, slot: string): string[] {
   const id = fnv1a(key)
   const number = decision.targetState === 'ready' ? slot.slice('slot'.length) : 0

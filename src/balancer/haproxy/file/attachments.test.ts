@@ -28,7 +28,10 @@ afterEach(async () => {
   await endAll()
 })
 
-/** AttachedFiles of an HAProxy that has of these files what it is told to have. */
+/**
+ * Creates `AttachedFiles` for a fake HAProxy.
+ * @param maps the contents of each map that HAProxy has loaded, by path
+ */
 function surroundings(maps: ReadonlyMap<string, string>) {
   let nowMs = 0
   const asked: string[] = []
@@ -213,7 +216,7 @@ test('Lua programs and error pages are checked for changes', () => {
   ])
 })
 
-/** A file with lines of its own in `global`, and sections. */
+/** Returns a complete template with extra lines in the `global` section, followed by `sections`. */
 function whole(global: string, sections: string): string {
   return `global
   stats socket {{settings.adminSocket}} mode 600 level admin
@@ -228,7 +231,7 @@ ${sections}
 `
 }
 
-/** The certificates that a client is sent, each as base64. */
+/** Returns the certificates that HAProxy sends to a client, each in base64. */
 function chainOf(port: number): string[] {
   const words = ['s_client', '-connect', `127.0.194.1:${port}`, '-showcerts']
   const shown = execFileSync('openssl', words, {
@@ -242,7 +245,7 @@ function chainOf(port: number): string[] {
     .map(bodyOf)
 }
 
-/** The first certificate in it. */
+/** Returns the base64 body of the first certificate in `pem`. */
 function bodyOf(pem: string): string {
   return /-----BEGIN CERTIFICATE-----(.*?)-----END/s.exec(pem)?.[1]?.replaceAll('\n', '') ?? ''
 }

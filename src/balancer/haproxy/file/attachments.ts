@@ -2,7 +2,7 @@ import { memoize } from '../../../base/tools/index.ts'
 import { ORDERED_LIST } from '../config/config.ts'
 import type { Structure } from './config-structure.ts'
 
-/** A file that the configuration names, and what HAProxy uses it for. */
+/** A file that HAProxy's configuration refers to, and what HAProxy uses it for. */
 export interface Reference {
   /** HAProxy loads `other` files (error pages, CA files, lists) only at a reload. */
   readonly kind: 'map' | 'acl' | 'certificate' | 'other'
@@ -10,7 +10,8 @@ export interface Reference {
 }
 
 /**
- * The content of a file. In an ACL, each key in `entries` is a pattern, and its value is empty.
+ * The parsed content of a file that HAProxy's configuration refers to. For an ACL, each key in
+ * `entries` is a pattern, and its value is empty.
  */
 export type Attachment =
   | { readonly kind: 'map' | 'acl'; readonly entries: ReadonlyMap<string, string> }
@@ -19,17 +20,32 @@ export type Attachment =
 
 export interface Certificate {
   readonly kind: 'certificate'
-  /** For example `ab12`, or `ab12 +2` if the file also has two issuers' certificates. */
+  /** For example `ab12`, or `ab12 +2` if the file also contains two issuer certificates. */
   readonly fingerprint: string
-  /** The digest of the whole file. HAProxy does not show it. */
+  /**
+   * The digest of the whole file. It is missing if the certificate was read from HAProxy, which doesn't
+   * report a digest.
+   */
   readonly digest?: string | undefined
-  /** The certificate's validity, in ms since 1970. It is set only if the certificate was read from its file. */
+  /**
+   * The certificate's validity period, in milliseconds since 1970. Only set if the certificate was read
+   * from its file.
+   */
   readonly validity?: { readonly startsAtMs: number; readonly endsAtMs: number }
-  /** The names by which HAProxy chooses it, in lower case. They are set together with `validity`. */
+  /**
+   * The domains for which HAProxy chooses this certificate, in lowercase. Only set if `validity` is
+   * set.
+   */
   readonly domains?: readonly string[]
-  /** The expired certificate in the file, if HAProxy gets this one in its place. */
+  /**
+   * If this certificate is a substitute for an expired one, the expired certificate that is actually in
+   * the file.
+   */
   readonly replaces?: Certificate
-  /** The text for `set ssl cert`. Undefined without a private key, which the command needs. */
+  /**
+   * The PEM text for `set ssl cert`. Undefined if the file has no private key, because the command
+   * needs one.
+   */
   readonly pem: string | undefined
 }
 
@@ -54,39 +70,49 @@ export type AttachmentCommand =
     }
 
 /**
- * The most entries of a map or ACL that are changed by commands. If more entries change, HAProxy is
- * reloaded. That is faster, and changes all entries at once.
+ * The maximum number of map or ACL entries to change with runtime commands. If more entries change,
+ * HAProxy is reloaded instead, which is faster and changes all entries at once.
  */
 const ENTRIES_CHANGED_MAX = 500
-/** The size limit of a PEM text: a little less than the 16 300 bytes that HAProxy takes as a payload (bufsize 16 384). */
+/**
+ * The size limit for a PEM text. It is slightly less than the 16,300 bytes that HAProxy accepts as a
+ * payload (with a bufsize of 16,384).
+ */
 const PEM_BYTES_MAX = 16_000
-/** A word of a command: no space, `;`, backslash, line end or `<<`, which begins a payload. */
+/**
+ * Matches a string that is safe to use as one word of a runtime command. It must not contain a space,
+ * `;`, a backslash, a line break, or `<<`, which starts a payload.
+ */
 const COMMAND_WORD = /^(?!.*<<)[\x21-\x3a\x3c-\x5b\x5d-\x7e]{1,2000}$/
-/** The value of a map entry. Unlike a word, it may have spaces or be empty. */
+/** Matches the value of a map entry. Unlike a `COMMAND_WORD`, it may contain spaces or be empty. */
 const MAP_VALUE = /^(?!.*<<)[\x20-\x3a\x3c-\x5b\x5d-\x7e]{0,2000}$/
-/** Maximum number of files whose changes are noticed. */
+/** The maximum number of referenced files that are checked for changes. */
 const REFERENCES_MAX = 256
 
 /** Matches files that HAProxy reads only at a reload: error pages, lists, Lua programs. */
 const OTHER_FILE =
   /(?:^errorfile \d+|^lua-load(?:-per-thread)?| (?:crt-list|errorfile|lf-file|file)) (\S+)/g
 
-/** Matches maps whose entries can be in any order. Commands change only such maps. */
+/**
+ * Matches the maps in which the order of entries doesn't matter. Only these maps are updated with
+ * runtime commands.
+ */
 const UNORDERED_MAP = /\bmap(?:_(?:str|ip|int|beg))?(?:_(?:str|ip|int))?\(([^,()\s]+)/g
 const ANY_MAP = /\bmap(?:_[a-z]+)*\(([^,()\s]+)/g
 
 const CA_FILE = / (?:ca-file|crl-file|ca-verify-file|ca-sign-file) (\S+)/g
 
 /**
- * Lists the files that a configuration names. A file that is used in two ways, such as map and ACL, gets
- * the kind `other`.
+ * Lists the files that a configuration refers to. A file that is used in two ways, for example as both
+ * a map and an ACL, gets the kind `other`.
  */
 export const references = memoize((structure: Structure): readonly Reference[] => {
   const kinds = new Map<string, Reference['kind']>()
   const bases = basesIn(structure)
   const allLines = structure.flatMap(({ lines, servers }) => [
     ...lines,
-    // Thousands of servers differ only in these two settings.
+    // Remove `id` and `track` before deduplicating, because thousands of server lines can differ in
+    // only these two settings.
     ...new Set(servers.map(({ rest }) => `server ${rest}`.replaceAll(/ (?:id|track) \S+/g, ''))),
   ])
   for (const line of new Set(allLines))
@@ -109,13 +135,14 @@ function* referencesIn(line: string, bases: Bases): Generator<Reference> {
     yield { kind: 'other', path: fullPath(bases.ca, path) }
   const [keyword = ''] = line.split(' ', 1)
   if (!['bind', 'server', 'default-server'].includes(keyword)) return
-  // Muster changes the certificates of `bind` lines by commands, and all others by a reload.
+  // Muster updates the certificates of `bind` lines with runtime commands, and all other certificates
+  // with a reload.
   const kind = keyword === 'bind' ? 'certificate' : 'other'
   for (const [, path = ''] of line.matchAll(/ crt (\S+)/g))
     yield { kind, path: fullPath(bases.crt, path) }
 }
 
-/** The settings `crt-base` and `ca-base`: the directories of files with a relative path. */
+/** HAProxy's `crt-base` and `ca-base` settings, which are the base directories for relative paths. */
 interface Bases {
   readonly crt: string | undefined
   readonly ca: string | undefined
@@ -130,20 +157,24 @@ function basesIn(structure: Structure): Bases {
   return { crt: last('crt-base '), ca: last('ca-base ') }
 }
 
-/** Returns the path that commands use for the file. */
+/**
+ * Resolves a path against a base directory, which gives the name by which runtime commands refer to the
+ * file.
+ */
 function fullPath(base: string | undefined, path: string): string {
   return base === undefined || path.startsWith('/') ? path : `${base}/${path}`
 }
 
 /**
- * Parses a map (each line has a key and a value) or an ACL (each line is a pattern).
- * @returns undefined if commands cannot change the file, because the order of lines matters
- * (a key occurs twice), or because HAProxy's socket does not accept one of the lines
+ * Parses a map file, in which each line has a key and a value, or an ACL file, in which each line is a
+ * pattern.
+ * @returns undefined if the file can't be updated with runtime commands, either because a duplicate key
+ *   makes the order of lines matter, or because HAProxy's socket wouldn't accept one of the lines
  */
 export function parseEntries(kind: 'map' | 'acl', text: string): Attachment | undefined {
   const entries = new Map<string, string>()
   for (const raw of text.split('\n')) {
-    const line = raw.replace(/^[ \t]+|[ \t\r]+$/g, '') // HAProxy removes the same blanks
+    const line = raw.replace(/^[ \t]+|[ \t\r]+$/g, '') // HAProxy trims the same whitespace
     if (line === '' || line.startsWith('#')) continue
     const key = kind === 'map' ? line.replace(/[ \t].*$/s, '') : line
     const value = line.slice(key.length).replace(/^[ \t]+/, '')
@@ -153,12 +184,15 @@ export function parseEntries(kind: 'map' | 'acl', text: string): Attachment | un
   return { kind, entries }
 }
 
-/** Tells whether a path is safe as one word of a command for HAProxy's socket. */
+/** Returns true if a path is safe to use as one word of a runtime command. */
 export function fitsInCommand(path: string): boolean {
   return COMMAND_WORD.test(path)
 }
 
-/** Reads the response to `show map`, `show acl` or `show ssl cert`. Undefined if it is unusable. */
+/**
+ * Parses the response to `show map`, `show acl` or `show ssl cert`. Returns undefined if the response
+ * is unusable.
+ */
 export function parseShown(kind: 'map' | 'acl' | 'certificate', reply: string): Attachment | undefined {
   if (kind === 'certificate') {
     const sha1 = /^SHA1 FingerPrint: ([0-9A-F:]+)/im.exec(reply)?.[1]
@@ -171,15 +205,18 @@ export function parseShown(kind: 'map' | 'acl' | 'certificate', reply: string): 
   return parseEntries(kind, rows.map(row => row.replace(/^0x[0-9a-f]+ /, '')).join('\n'))
 }
 
-/** Returns a text to compare certificates: the SHA-1 in lower case, and the number of issuers in the chain. */
+/**
+ * Returns a string by which certificates can be compared. It consists of the SHA-1 fingerprint in
+ * lowercase and the number of issuers in the chain.
+ */
 export function fingerprintOf(sha1: string, issuers: number): string {
   return sha1.replaceAll(':', '').toLowerCase() + (issuers === 0 ? '' : ` +${issuers}`)
 }
 
 /**
- * Adds to each certificate in `shown` the digest of the file that it was loaded from. HAProxy itself
- * shows only the fingerprint.
- * @param lastRead the files as HAProxy last read them
+ * Completes each certificate in `shown` with the digest of the file that it was loaded from, because
+ * HAProxy itself only reports the fingerprint.
+ * @param lastRead the contents of the files when HAProxy last read them
  */
 export function withDigests(shown: Attachments, lastRead: Attachments): Attachments {
   const completed = new Map(shown)
@@ -192,8 +229,8 @@ export function withDigests(shown: Attachments, lastRead: Attachments): Attachme
 }
 
 /**
- * Tells whether HAProxy has loaded a certificate from this file. It compares their fingerprints, and
- * allows additional issuers in HAProxy's copy (`issuers-chain-path`).
+ * Returns true if HAProxy's running certificate was loaded from this file. The fingerprints must match,
+ * but HAProxy's copy may have additional issuers (from `issuers-chain-path`).
  */
 function isLoadedFrom(running: Certificate, file: Certificate): boolean {
   const { fingerprint } = file
@@ -201,9 +238,9 @@ function isLoadedFrom(running: Certificate, file: Certificate): boolean {
 }
 
 /**
- * Finds the commands that change the running content into the wanted content, and the reasons
- * for a reload if commands are not enough.
- * @param takesPayload whether HAProxy's socket takes commands with several lines
+ * Compares the files that HAProxy has loaded with their desired contents. Returns the runtime commands
+ * that update them, and a reason for each change that needs a reload instead.
+ * @param takesPayload whether HAProxy's socket accepts multi-line commands
  */
 export function attachmentChanges(
   running: Attachments,
@@ -214,7 +251,7 @@ export function attachmentChanges(
   const reasons: string[] = []
   for (const [path, want] of wanted) {
     const have = running.get(path)
-    if (have === undefined) continue // HAProxy does not show the file, or does not use it yet
+    if (have === undefined) continue // HAProxy doesn't report this file, or isn't using it yet
     const change = attachmentChange(path, have, want, takesPayload)
     if (typeof change === 'string') reasons.push(change)
     else commands.push(...change)
@@ -254,7 +291,7 @@ function certificateChange(
     return `${path}: certificate changed (a stats socket in the template would avoid the reload)`
   const { pem } = want
   if (pem === undefined || Buffer.byteLength(pem) > PEM_BYTES_MAX) return `${path}: certificate changed`
-  // An empty line would end the payload.
+  // Remove empty lines, because they would end the payload early.
   return [
     { kind: 'set ssl cert', path, pem: pem.replace(/\r/g, '').replace(/\n[ \t]*\n/g, '\n') },
     { kind: 'commit ssl cert', path },

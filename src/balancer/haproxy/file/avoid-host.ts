@@ -1,27 +1,41 @@
 /**
- * Steers the retry of a request to another host (docs/decisions/0022).
+ * Steers a request's retry to a different host (docs/decisions/0022).
  *
- * When a host fails, its replicas die one after another. HAProxy's `option redispatch` avoids only the server that has
- * just failed, so the retry could reach another replica on that host and be lost there. HAProxy has no rule that runs
- * for each choice of a server. Instead, `muster_watch` sets the weights of the host's servers to 0 just before HAProxy
- * retries, and restores them as soon as the retry has reached a server or the request has ended.
+ * When a host fails, its replicas die one after another. HAProxy's `option redispatch` only avoids the
+ * server that just failed, so the retry could reach another replica on the same host and be lost there
+ * too. HAProxy has no rule that runs each time it chooses a server. Instead, `muster_watch` sets the
+ * weights of the host's servers to 0 just before HAProxy retries, and restores them as soon as the
+ * retry reaches a server or the request ends.
  */
 
-/** A command on HAProxy's socket that lists the real weights of the servers that Lua has ever avoided. */
+/**
+ * A runtime command that lists the real weight of every server that the Lua script has ever avoided.
+ */
 export const SHOW_AVOIDED = 'show muster-avoided'
-/** A command that takes `backend/server`, and keeps Lua from restoring its weight. Lua can't tell the agent's 0 from its own. */
+/**
+ * A runtime command that stops the Lua script from restoring the weight of a `backend/server`. It is
+ * needed because the script can't tell whether a weight of 0 was set by the agent or by the script
+ * itself.
+ */
 export const CLEAR_AVOIDED = 'clear muster-avoided'
 
-/** The longest time for which a host stays out of rotation, for example because the other hosts are full. */
+/**
+ * The maximum time for which a host is avoided. The limit is reached if the retry is delayed, for
+ * example because the other hosts are at capacity.
+ */
 const AVOID_MS_MAX = 1_000
-/** After that limit, the host is not avoided for this long, so that no client can keep it out with requests that fail. */
+/**
+ * Once a host has been avoided for `AVOID_MS_MAX`, it isn't avoided again for this long. This stops a
+ * client from keeping the host out of rotation by sending requests that fail.
+ */
 const COOLDOWN_MS = 30_000
 const EXPIRY_INTERVAL_MS = 250
 
 /**
- * Rules that restore the weights, and run no Lua unless the request is avoiding a host. They belong before the other
- * `tcp-response` rules. The second rule is for a retry that reaches no server. It needs a converter, because HAProxy 2.6
- * has no Lua actions in that phase.
+ * The rules that restore the weights of an avoided host's servers. They only run Lua if the request is
+ * avoiding a host, and must come before the other `tcp-response` rules. The second rule handles a retry
+ * that never reaches a server. It uses a converter because HAProxy 2.6 has no Lua actions in that
+ * phase.
  */
 export const RESTORE_LINES = [
   'tcp-response content lua.muster_restore if { var(txn.muster_avoids) -m found }',
@@ -29,12 +43,15 @@ export const RESTORE_LINES = [
 ]
 
 /**
- * Returns a condition that is true for a pool of three servers on two hosts, and the rule that finds this out once a second.
+ * Returns a `condition` that is true if a pool has three servers on two hosts, and the rule (`line`)
+ * that counts the hosts once a second.
  *
- * Normally only the second retry is steered, because watching a first attempt in Lua adds about 70 % to HAProxy's CPU
- * time for a GET. But in such a pool, a request that crashes the application would then reach all three servers.
+ * Normally only the second retry is steered to another host, because watching a first attempt in Lua
+ * adds about 70% to HAProxy's CPU time for a GET. In a pool this small, however, a request that crashes
+ * the application would then reach all three servers.
  *
- * The rule can't be a `tcp-response` rule, because there a condition on `date` waits for the response.
+ * The rule can't be a `tcp-response` rule, because in that phase a condition on `date` waits for the
+ * response.
  */
 export function smallPoolRules(pool: string): { readonly line: string; readonly condition: string } {
   const escapedPool = pool.replaceAll(/[^a-z\d]/gi, character => `_${character.charCodeAt(0)}_`)
@@ -45,7 +62,10 @@ export function smallPoolRules(pool: string): { readonly line: string; readonly 
   }
 }
 
-/** The part of Muster's Lua script that defines `avoid_host`, and registers everything else. It needs `now_ms`. */
+/**
+ * The part of Muster's Lua script that defines `avoid_host` and registers the related actions and
+ * commands. The script must define `now_ms` first.
+ */
 export const AVOID_HOST_LUA = `-- By \`host_key\`: the servers whose weight is now 0, the tickets of the requests that avoid them, and the time limit.
 local avoided_hosts = {}
 -- By \`host_key\`: the end of the cooldown.
@@ -188,8 +208,9 @@ core.register_task(function()
 end)`
 
 /**
- * Reads the response to `SHOW_AVOIDED`. An HAProxy without Muster's script answers with its help, which gives no entries.
- * @returns the real weights by `backend/server`
+ * Parses the response to `SHOW_AVOIDED`. An HAProxy without Muster's script responds with its help
+ * text, which yields no entries.
+ * @returns the real weights, keyed by `backend/server`
  */
 export function parseAvoided(response: string): Map<string, number> {
   const lines = [...response.matchAll(/^(\S+) (\S+) (\d+)$/gm)]

@@ -8,38 +8,43 @@ import { attemptExpression, UPLOAD_MS } from './lua.ts'
 import { BODY_LENGTH } from './visitors.ts'
 
 /**
- * The two built-in templates, and their common parts.
+ * The part that both built-in templates start with: the global settings, the defaults and the HTTP
+ * frontends. The notes below apply to the templates as a whole.
  *
- * Retries: HAProxy tries any request again after a failed connection. If a server dies without a
- * response, HAProxy retries only GET, HEAD and OPTIONS, and `lua.ts` limits how often. Other methods,
- * and tunnels (WebSocket), use a second backend with the same servers: `web.unsafe` for the pool
- * `web`. No request is retried after a timeout or after a response.
+ * Retries: HAProxy retries any request whose connection attempt failed. If a server dies without
+ * responding, HAProxy only retries GET, HEAD and OPTIONS, and `lua.ts` limits how often. Other methods
+ * and tunnels (WebSockets) use a second backend with the same servers, such as `web.unsafe` for the
+ * pool `web`. A request is never retried after a timeout or after a response.
  *
- * Log: HTTP requests are logged to the standard output, see `access-log.ts`. Backends have no
- * `log` line. Versions 2.6 to 3.2 still write server changes to stderr.
+ * Logging: HTTP requests are logged to standard output (see `access-log.ts`). Backends have no `log`
+ * line, but HAProxy 2.6 to 3.2 still writes server state changes to stderr.
  *
- * Workers: the master process stays root, so that reloads can open ports below 1024. Workers
- * handle requests, and run as another user in a chroot. They can open only the sockets there.
+ * Workers: The master process keeps running as root, so that a reload can open ports below 1024. The
+ * workers, which handle requests, run as a different user in a chroot, and can only open the sockets
+ * inside it.
  *
- * HTTP client: Muster does not use HAProxy's HTTP client, which is for Lua scripts. The line
- * `httpclient.ssl.verify none` keeps HAProxy from reading all certificates in `/etc/ssl/certs`
- * for this client. Reading them would take half of the CPU time of each start, check and
- * reload.
+ * HTTP client: Muster doesn't use the HTTP client that HAProxy provides for Lua scripts. The line
+ * `httpclient.ssl.verify none` keeps HAProxy from reading all certificates in `/etc/ssl/certs` for that
+ * client, which would take half the CPU time of every start, check and reload.
  *
- * The request queue: the last server of each HTTP pool is a socket of the agent. Requests
- * wait there while no other server is up. When one is up again, the queue answers 425, and
- * HAProxy sends the request to that server.
- * - An agent that hands over links that socket to the frontend `muster-tarpit` (`tarpitLines`).
+ * Request queue: The last server of each HTTP pool is a socket that the agent listens on. Requests wait
+ * there while no other server is up. Once a server is up again, the queue responds with 425, and
+ * HAProxy retries the request on that server.
+ * - During a handover, the agent points that socket at the `muster-tarpit` frontend (see
+ *   `tarpitLines`).
  * - `non-stick` keeps the queue out of stick tables.
- * - HAProxy can retry only requests that are completely in its buffer, so it reads small ones first.
- * - A larger request, or one of unknown length, waits in HAProxy before it is read (`muster_wait`).
- * - If HAProxy cannot retry the request, the client gets a 503 instead of the request queue's 425.
- * - `abortonclose` ends the wait when the client closes the connection. It is in `defaults`,
- *   because frontends need it, too.
- * - `x-muster-queue` has the worker's pid, so that the queue recognizes requests of old workers.
- *   The queue forwards these requests itself, because old workers do not know new servers.
- * - Clients must not stick to the queue, so its sticky cookie is removed. HAProxy cannot delete
- *   one of several `set-cookie` headers. If there are others, it empties the sticky one.
+ * - HAProxy can only retry a request that is entirely in its buffer, so it reads small requests
+ *   completely before sending them.
+ * - A larger request, or one of unknown length, waits inside HAProxy before it is read (`muster_wait`).
+ * - If HAProxy can't retry a request, the client gets a 503 instead of the queue's 425.
+ * - `abortonclose` ends the wait when the client disconnects. It is in `defaults` because frontends
+ *   need it too.
+ * - The `x-muster-queue` header carries the worker's PID, so that the queue can recognize requests from
+ *   old workers. The queue forwards these requests itself, because old workers don't know about new
+ *   servers.
+ * - Clients must not stick to the queue, so the sticky cookie is removed from its responses. HAProxy
+ *   can't delete just one of several `set-cookie` headers, so if there are others, it empties the
+ *   sticky one instead.
  */
 const HEAD = `# Written by Muster from its template. Changes made here are lost.
 global
@@ -180,7 +185,7 @@ frontend {{name}}
 {{/if}}
 `
 
-/** The user's own lines for a frontend or a pool. */
+/** Inserts the custom lines from `balancer.extra` into a frontend or a pool. */
 const EXTRA_LINES = `
 {{#each extra}}
     {{this}}
@@ -230,8 +235,9 @@ const BACKEND = `
 {{/if}}`
 
 /**
- * The lines for a pool's stick table. An entry identifies its server by address (`srvkey addr`), because
- * slots differ between balancers. The pool's backend for POSTs (`NAME.unsafe`) uses the same entries.
+ * The lines for a pool's stick table. Entries identify their server by address (`srvkey addr`), because
+ * a server can have a different slot on each load balancer. The pool's backend for POSTs
+ * (`NAME.unsafe`) shares the same table.
  */
 const STICK_TABLE = `
 {{#if stickOn}}
@@ -240,14 +246,14 @@ const STICK_TABLE = `
 {{/if}}`
 
 /**
- * Returns the lines for TCP keepalive, which finds hosts that have lost their network. HAProxy then does
- * not wait for `timeout server`. It retries the host's GETs on another server after 3 s, and answers its
- * POSTs with 502 after 4 s. POSTs and WebSockets get one more probe, because nobody can retry them.
+ * Returns the lines for TCP keepalive, which detects hosts that lost their network without waiting for
+ * `timeout server`. HAProxy retries such a host's GETs on another server after 3 s, and fails its POSTs
+ * with 502 after 4 s. POSTs and WebSockets get one extra probe, because they can't be retried.
  *
- * `tcp-ut 3s` does the same if the host does not confirm data for 3 s. It is on the server lines,
- * because HAProxy silently ignores it on `default-server`. It would also end a tunnel or an upload if
- * the server reads nothing for 3 s while all buffers are full. So TCP pools and the backends for unsafe
- * requests do not have it.
+ * `tcp-ut 3s` has the same effect if the host doesn't acknowledge data for 3 s. It is set on the server
+ * lines, because HAProxy silently ignores it on `default-server`. TCP pools and the backends for unsafe
+ * requests don't use it, because it would also abort a tunnel or an upload if the server read nothing
+ * for 3 s while all buffers were full.
  */
 const keepalive = (probes: number) => `
     option srvtcpka
@@ -273,19 +279,19 @@ const HAS_UNKNOWN_LENGTH =
   '{ fc_http_major ge 2 } !{ req.hdr(content-length) -m found } !{ method GET HEAD OPTIONS }'
 
 /**
- * The rules for streams, request bodies and the order of the queue, for both backends of a pool.
+ * The rules for streams, request bodies and queue order, which apply to both backends of a pool.
  *
- * Streams can be silent for a long time, so they get the timeout of tunnels. Only newer versions of
- * HAProxy can recognize a stream by its response.
+ * Streams can be idle for a long time, so they get the same timeout as tunnels. Only newer versions of
+ * HAProxy can recognize a stream from its response.
  *
- * HAProxy reads a small body, or the first 15 kB of a large one, before it connects. So a slow client does not
- * occupy one of the application's few workers. gRPC streams have no length, and must not be buffered like that. While
- * HAProxy waits for a body, it answers `Expect: 100-continue` itself. A 100 from the server would end
- * `muster_watch` too early.
+ * HAProxy reads a small body, or the first 15 kB of a large one, before it connects to a server, so
+ * that a slow client doesn't tie up one of the application's few workers. gRPC streams have no length,
+ * and must not be buffered this way. While HAProxy waits for a body, it responds to
+ * `Expect: 100-continue` itself, because a 100 from the server would end `muster_watch` too early.
  *
- * HAProxy sorts its queue by arrival time plus a priority offset. For LIFO, the offset is -2 times the
- * current time, which reverses the order. HAProxy allows offsets of at most 524 s, so this time wraps
- * every 200 s.
+ * HAProxy sorts its queue by arrival time plus a priority offset. For LIFO order, the offset is -2
+ * times the current time, which reverses the order. The time wraps around every 200 s, because HAProxy
+ * limits offsets to 524 s.
  */
 const REQUEST_RULES = `
     acl muster.stream req.hdr(accept) -i -m beg text/event-stream
@@ -315,9 +321,10 @@ const REQUEST_RULES = `
 {{/if}}`
 
 /**
- * The rules for a POST that may be answered by a stream, as in a chat with a language model. Before version 3.0, a
- * response cannot change a timeout. So the request gets the timeout of streams, and `muster_watch` limits the wait for
- * the response's headers. That needs Lua, so only requests of a JSON interface get it.
+ * The rules for a POST whose response may be a stream, as in a chat with a language model. Before
+ * HAProxy 3.0, a timeout can't be changed based on the response. The request therefore gets the long
+ * stream timeout up front, and `muster_watch` limits the wait for the response headers. Because that
+ * requires Lua, it is only done for requests to JSON APIs.
  */
 const MAY_STREAM = `
 {{#if isUnsafeWatched}}
@@ -329,14 +336,17 @@ const MAY_STREAM = `
 .endif
 {{/if}}`
 
-/** The rules that mark a request whose body is in HAProxy's buffer. `watchLines` needs no Lua for it. */
+/**
+ * The rules that mark a request whose entire body is in HAProxy's buffer. `watchLines` can skip Lua for
+ * such a request.
+ */
 const MARK_WHOLE = `
     http-request set-var(txn.muster_read) req.body_len
     http-request set-var(txn.muster_whole) int(1) unless muster.upload || { var(txn.muster_length) -m found } || { ${BODY_LENGTH},sub(txn.muster_read) gt 0 }`
 
 /**
  * A condition that is true while the request queue is the only server that is up. `nbsrv` is tested
- * first, because `be_conn_free` walks through all servers that have a `maxconn`.
+ * first because `be_conn_free` is expensive: it iterates over all servers that have a `maxconn`.
  */
 const ONLY_QUEUE_IS_UP = `{ nbsrv le 1 } { be_conn_free ge ${ONLY_QUEUE_CONNECTIONS} }`
 
@@ -358,16 +368,18 @@ const QUEUE_SERVER = `
 {{/if}}`
 
 /**
- * Settings for requests that must not run twice. Each request gets a new connection, because an idle one
- * may be dead: its host is gone, or the server is just closing it. With `reuse_unsafe`, idle
- * connections are kept, but for a shorter time than applications keep them (docs/decisions/0012).
+ * The settings for requests that must not be executed twice. Each request gets a new connection,
+ * because an idle connection may be dead if its host is gone or the server is just closing it. With
+ * `reuse_unsafe`, idle connections are kept, but for less time than applications keep them
+ * (docs/decisions/0012).
  *
- * `option http-server-close` would send `Connection: close`. A server that refuses an upload would then
- * reset the connection, and its response would be lost.
+ * `option http-server-close` isn't used because it sends `Connection: close`. A server that rejects an
+ * upload would then reset the connection, and its response would be lost.
  *
- * `observe` has no effect on a server with `track`. So `attemptExpression` marks dead servers
- * as down instead. It is set as the connection's name, because that is the only expression that HAProxy
- * evaluates for each attempt. It has no value, so TLS sends no SNI. HAProxy 3 evaluates `sni` twice.
+ * `observe` has no effect on a server that uses `track`, so `attemptExpression` marks dead servers as
+ * down instead. It is set as the connection's name, because that is the only expression that HAProxy
+ * evaluates for every attempt. The expression yields no value, so TLS sends no SNI. HAProxy 3 evaluates
+ * `sni` twice per attempt.
  */
 const UNSAFE = `
     retry-on {{retryOnUnsafe}}
@@ -390,20 +402,21 @@ const UNSAFE = `
 {{/if}}`
 
 /**
- * An expression that gives each retry a new connection to the server. It computes a connection name for
- * each attempt, and HAProxy reuses an idle connection only if the names are equal. The first attempt of
- * a request has the name 0. The retries have 1, 2, 3 … times the request's random number (`muster_own`).
+ * An expression that forces each retry onto a new connection. It computes a connection name for every
+ * attempt, and HAProxy only reuses an idle connection that has the same name. A request's first attempt
+ * has the name 0, and its retries have 1, 2, 3 … times a random number that is chosen per request
+ * (`muster_own`).
  */
 const CONNECTION_NAME = 'var(txn.muster_try,-1),add(1),set-var(txn.muster_try),mul(txn.muster_own)'
 
 /**
- * Settings for requests that may be retried. Only the first attempt can use an idle connection.
- * Otherwise, all attempts could fail within 4 ms when a dying server closes its connections.
+ * The settings for requests that may be retried. Only the first attempt may use an idle connection,
+ * because otherwise all attempts could fail within 4 ms while a dying server closes its connections.
  *
- * For this, each attempt gets a `CONNECTION_NAME`. HAProxy 3.2 reads it from `pool-conn-name`. Older
- * versions read it from `sni`, which has no other effect without TLS. Pools with `serverOptions`, such
- * as TLS, get no connection name, because HAProxy would also write it into the TLS handshake or the
- * PROXY header.
+ * To enforce this, each attempt gets a `CONNECTION_NAME`. HAProxy 3.2 reads the name from
+ * `pool-conn-name`, while older versions read it from `sni`, which has no other effect without TLS.
+ * Pools with `serverOptions`, such as TLS, get no connection name, because HAProxy would also write it
+ * into the TLS handshake or the PROXY header.
  */
 const RETRYABLE = `
     retry-on {{retryOn}}
@@ -447,8 +460,8 @@ frontend {{name}}
 {{/each}}`
 
 /**
- * Builds a built-in template. Each server line ends in a comment with the member's name, which a
- * restarted agent reads.
+ * Builds a built-in template. Each server line ends with a comment containing the member's name, which
+ * the agent reads back after a restart.
  */
 function templateOf(list: 'slots' | 'servers'): string {
   const options = '{{../serverOptions}} check weight {{weight}}{{disabledOption}}{{comment}}'
@@ -484,6 +497,9 @@ backend {{name}}${BACKEND}${STICK_TABLE}${CHECKS}${keepalive(2)}${EXTRA_LINES}
 export const BUILT_IN_TEMPLATES = {
   /** The servers are numbered slots. A member's server takes a free slot without a reload. */
   slots: templateOf('slots'),
-  /** Each server has the name of its member. A join or leave needs a reload. */
+  /**
+   * Each server is named after its member, so HAProxy has to be reloaded whenever a member joins or
+   * leaves.
+   */
   named: templateOf('servers'),
 }

@@ -28,8 +28,8 @@ backend web
 `
 
 /**
- * Characters that people insert by mistake. Some are white space in JavaScript, but not in
- * HAProxy.
+ * Characters and fragments that people insert by mistake. Some of them count as whitespace in
+ * JavaScript, but not in HAProxy.
  */
 const SLIPS = [
   '\uFEFF',
@@ -76,7 +76,7 @@ function isSame(text: string): boolean {
   return structuralDifferences(parseStructure(GOOD), parseStructure(text)).length === 0
 }
 
-/** Whether HAProxy takes this file. */
+/** Writes `text` to `path`, and returns whether HAProxy accepts it. */
 async function isAccepted(path: string, text: string): Promise<boolean> {
   await writeFile(path, text.endsWith('\n') ? text : `${text}\n`)
   return new Promise((resolve, reject) => {
@@ -112,7 +112,8 @@ test('a file has the same structure only if spaces, tabs, needless quotes or CR 
   expect(isSame(`nonsense\n${GOOD}`)).toBe(false)
   expect(isSame(GOOD.replace('# a file', '# a \0file'))).toBe(false)
   expect(isSame(GOOD.replace('check weight 3', '"check weight 3"'))).toBe(false)
-  expect(isSame(GOOD.replace('"a b"', "'a b'"))).toBe(false) // of the two HAProxy expands variables in one
+  // HAProxy expands variables in double quotes, but not in single quotes.
+  expect(isSame(GOOD.replace('"a b"', "'a b'"))).toBe(false)
   expect(isSame(GOOD.replaceAll('\n  ', '\r\n\t').replace('balance', '"balance"'))).toBe(true)
 })
 

@@ -7,7 +7,7 @@ interface Inherited {
   readonly backup: boolean
   readonly disabled: boolean
   readonly checked: boolean
-  /** True with an `agent-check`, by which the server can tell HAProxy its weight. */
+  /** True if the server has an `agent-check`, through which it can report its weight to HAProxy. */
   readonly agentChecked: boolean
 }
 
@@ -15,61 +15,78 @@ export interface ServerLine extends Inherited {
   readonly name: string
   /** `backend/server`. */
   readonly key: string
-  /** The address, as HAProxy writes it. A host name or a socket path is in `rest` instead. */
+  /**
+   * The IP address, in the form that HAProxy prints it. Undefined for a host name or a socket path,
+   * which is kept in `rest` instead.
+   */
   readonly ip: string | undefined
   readonly port: number | undefined
   /**
-   * The IP address of a server whose line has no fixed port. HAProxy then connects to the port that the
-   * client has used, plus an optional offset.
+   * The IP address of a server whose line has no fixed port. HAProxy then connects to the same port
+   * that the client used, plus an optional offset.
    */
   readonly ipWithoutPort: string | undefined
   readonly weight: number | undefined
   readonly maxconn: number | undefined
-  /** `backend/server` whose state this server copies. */
+  /** The `backend/server` whose health state this server tracks. */
   readonly track: string | undefined
   /** The remaining words of the line: the settings that only a reload can change. */
   readonly rest: string
 }
 
 export interface Section {
-  /** For example `frontend www`. The second section titled `defaults` is `defaults (2)`. */
-  readonly title: string
   /**
-   * The section's lines, without the lines in `servers`. The lines of `conditionalServers` are included.
+   * For example `frontend www`. Duplicate titles are numbered, so the second `defaults` section is
+   * `defaults (2)`.
    */
+  readonly title: string
+  /** The section's lines, excluding those in `servers` but including those in `conditionalServers`. */
   readonly lines: readonly string[]
-  /** The servers of a `backend` or `listen`. Commands can change them. */
+  /** The servers of a `backend` or `listen` section, which runtime commands can change. */
   readonly servers: readonly ServerLine[]
   /** Servers inside an `.if`. Only HAProxy knows which of them exist. */
   readonly conditionalServers: readonly ServerLine[]
-  /** The key of dynamic cookies. Undefined if there is none, or commands cannot change it. */
+  /**
+   * The value of `dynamic-cookie-key`. Undefined if there is none, or if runtime commands can't change
+   * it.
+   */
   readonly cookieKey: string | undefined
 }
 
-/** The parsed sections of HAProxy's file, in their order. */
+/** The parsed sections of HAProxy's configuration file, in order. */
 export type Structure = readonly Section[]
 
-/** The title for lines above every section: conditions, or lines that HAProxy refuses. */
+/**
+ * The placeholder title for lines that come before the first section. Such lines are either conditions,
+ * or lines that HAProxy rejects.
+ */
 const TOP = 'above all sections'
 
 /**
- * Parsed server lines of the file's earlier versions. The first key is the section's title with
- * its inherited settings, and the second key is the line's text.
+ * Caches the parsed server lines from earlier versions of the file. The outer key is the section's
+ * title plus its inherited settings, and the inner key is the line's text.
  */
 export type LineCache = Map<string, Map<string, ServerLine>>
 
-/** Parsed backends, by their titles. `inherited` is what they got from `defaults`. */
+/**
+ * Parsed backends, keyed by title. `inherited` records the settings that each backend inherited from
+ * `defaults`.
+ */
 type Backends = Map<
   string,
   { readonly text: string; readonly inherited: string; readonly draft: Draft }
 >
 
-/** The backends of the last parsed file. With 35 pools, parsing them again took a seventh of the agent's time in a deploy. */
+/**
+ * Caches the backends of the last parsed file. With 35 pools, reparsing them took a seventh of the
+ * agent's time during a deploy.
+ */
 let lastBackends: Backends = new Map()
 
 /**
- * Parses a configuration. Never throws. Texts with the same structure have the same effect.
- * @param cache the parsed server lines of the file's earlier versions. New lines are added to it
+ * Parses an HAProxy configuration, and never throws. Two texts that parse to the same structure have
+ * the same effect in HAProxy.
+ * @param cache the parsed server lines from earlier versions of the file. New lines are added to it.
  */
 export function parseStructure(text: string, cache: LineCache = new Map()): Structure {
   const parser = new Parser(cache)
@@ -80,7 +97,7 @@ export function parseStructure(text: string, cache: LineCache = new Map()): Stru
   return parser.sections()
 }
 
-/** A section while the parser reads it. */
+/** A section that the parser is still reading. */
 interface Draft {
   readonly title: string
   readonly canHaveServers: boolean
@@ -98,7 +115,7 @@ interface Draft {
    * section title and inherited settings.
    */
   cache: Map<string, ServerLine>
-  /** The result, when the section is complete. */
+  /** The finished section, once parsing is complete. */
   section?: Section
 }
 
@@ -115,16 +132,22 @@ class Parser {
   readonly #drafts: Draft[] = []
   readonly #titleCounts = new Map<string, number>()
   readonly #defaultsByName = new Map<string, Draft>()
-  /** The last `defaults` section. Sections inherit from it unless they name another one. */
+  /**
+   * The most recent `defaults` section. Sections inherit from it unless they name a different one with
+   * `from`.
+   */
   #defaults: Draft | undefined
-  /** Number of conditions (`.if`) around the current line. They may contain several sections. */
+  /** How many `.if` blocks enclose the current line. A block may span several sections. */
   #openConditions = 0
 
   constructor(cache: LineCache) {
     this.#cache = cache
   }
 
-  /** @param text the text after the keyword `backend`, up to the next such keyword */
+  /**
+   * Parses a backend, or reuses the result from `earlier` if the backend is unchanged.
+   * @param text the text after the keyword `backend`, up to the next such keyword
+   */
   readBackend(text: string, earlier: Backends): void {
     const name = text.slice(0, text.indexOf('\n'))
     const title = `backend ${name}`
@@ -137,7 +160,8 @@ class Parser {
       this.backends.set(title, known)
       return void this.#drafts.push(known.draft)
     }
-    const copy = Buffer.from(text).toString() // `text` would keep the whole file in memory
+    // Copy `text`, which would otherwise keep the whole file in memory.
+    const copy = Buffer.from(text).toString()
     const count = this.#drafts.length
     for (const line of `backend ${copy}`.split('\n')) this.readLine(line)
     const [draft, other] = this.#drafts.slice(count)
@@ -156,13 +180,14 @@ class Parser {
     if (SECTIONS.has(keyword)) return void this.#beginSection(words, quoted)
     const draft = section ?? this.#beginSection([TOP], [])
     if (keyword === 'server' && words.length >= 3 && draft.canHaveServers) {
-      const copy = Buffer.from(line).toString() // `line` would keep the whole file in memory
+      // Copy `line`, which would otherwise keep the whole file in memory.
+      const copy = Buffer.from(line).toString()
       const server = parseServer(splitWords(copy), draft)
       if (!isConditional) {
         draft.cache.set(copy, server)
         return void draft.servers.push(server)
       }
-      draft.conditionalServers.push(server) // also in `lines` below, because its changes need a reload
+      draft.conditionalServers.push(server) // also added to `lines` below, because changing it needs a reload
     }
     draft.lines.push(joinWords(words, quoted) + positionMark(keyword, draft.servers))
     if (keyword === '.if') this.#openConditions++
@@ -221,7 +246,7 @@ class Parser {
     return this.#drafts.map(draft => {
       if (draft.section !== undefined) return draft.section
       const { title, lines, servers, conditionalServers, canHaveServers, cookieKeys, cache } = draft
-      if (cache.size > 2 * servers.length) cache.clear() // most lines are from old versions
+      if (cache.size > 2 * servers.length) cache.clear() // most cached lines are from old versions of the file
       const hasOneKey = canHaveServers && cookieKeys.length === 1
       const cookieKey = hasOneKey ? cookieKeys.find(key => PLAIN_KEY.test(key)) : undefined
       draft.section = { title, lines, servers, conditionalServers, cookieKey }
@@ -230,7 +255,7 @@ class Parser {
   }
 }
 
-/** Tells whether a line such as `defaults from common` gives the section no name. */
+/** Returns true for a section header without a name, such as `defaults from common`. */
 function isNameless([kind, ...words]: readonly string[]): boolean {
   return kind === 'defaults' && words[0] === 'from' && words.length === 2
 }
@@ -245,7 +270,10 @@ function positionMark(keyword: string, servers: readonly ServerLine[]): string {
   return isPositionRelevant && above !== undefined ? ` # below ${above.name}` : ''
 }
 
-/** Adds `disabled` to the lines of these servers. @param servers for example `web/slot1` */
+/**
+ * Returns the configuration text with `disabled` added to the lines of the given servers.
+ * @param servers for example `web/slot1`
+ */
 export function withDisabledServers(text: string, servers: readonly string[]): string {
   if (servers.length === 0) return text
   const disabled = new Set(servers)
@@ -253,14 +281,14 @@ export function withDisabledServers(text: string, servers: readonly string[]): s
   const lines = text.split('\n').map(line => {
     const [, keyword = '', title = ''] = /^[ \t]*([^ \t\r]+)[ \t]*([^ \t\r]*)/.exec(line) ?? []
     if (SECTIONS.has(keyword)) backend = keyword === 'backend' || keyword === 'listen' ? title : ''
-    // The option comes after the name and the address.
+    // `disabled` has to be inserted after the server's name and address.
     const [, start = '', name = ''] = /^([ \t]*server[ \t]+([^ \t\r]+)[ \t]+[^ \t\r]+)/.exec(line) ?? []
     return disabled.has(`${backend}/${name}`) ? `${start} disabled${line.slice(start.length)}` : line
   })
   return lines.join('\n')
 }
 
-/** Maps `backend/server` to the server's line. Leaves out lines inside an `.if`. */
+/** Maps each `backend/server` to its parsed line. Servers inside an `.if` are omitted. */
 export const serverLines = memoize((structure: Structure): ReadonlyMap<string, ServerLine> => {
   const lines = new Map<string, ServerLine>()
   for (const { servers } of structure) for (const line of servers) lines.set(line.key, line)
@@ -278,8 +306,9 @@ export function nameIn(title: string): string {
 }
 
 /**
- * Finds out whether clients can connect, that is, whether a frontend for them has a `bind` line.
- * @returns `always`: in every case. `conditional`: only if certain conditions (`.if`) are true
+ * Determines whether clients can connect, that is, whether a client-facing frontend has a `bind` line.
+ * @returns `conditional` if that depends on how the `.if` conditions evaluate, and otherwise `always`
+ *   or `never`
  */
 export function bindStatus(structure: Structure): 'always' | 'conditional' | 'never' {
   const keywords = structure.flatMap(({ title, lines }) => {
@@ -294,7 +323,7 @@ export function bindStatus(structure: Structure): 'always' | 'conditional' | 'ne
     outline = outline.replace(INNERMOST_IF, (_, branches: string) =>
       bindsInAll(branches) ? 'bind' : '',
     )
-  const [unconditional = ''] = outline.split('.if', 1) // an `.if` that is left has no `.endif`
+  const [unconditional = ''] = outline.split('.if', 1) // any `.if` that remains has no matching `.endif`
   return unconditional.includes('bind') ? 'always' : 'conditional'
 }
 
@@ -310,8 +339,8 @@ function bindsInAll(branches: string): boolean {
 }
 
 /**
- * Returns the addresses on which HAProxy listens. Leaves out `transparent` ones, because HAProxy
- * can listen on them before this host has them.
+ * Returns the addresses that HAProxy listens on. `transparent` addresses are omitted, because HAProxy
+ * can listen on them before they are assigned to this host.
  */
 export function bindAddresses(structure: Structure): string[] {
   const lines = structure.flatMap(section => section.lines.filter(line => line.startsWith('bind ')))
@@ -330,13 +359,13 @@ export function cookieKeys(structure: Structure): Map<string, string> {
 }
 
 const COOKIE_KEY = 'dynamic-cookie-key'
-/** A key that HAProxy's socket takes as one word. */
+/** Matches a cookie key that HAProxy's runtime socket accepts as a single word. */
 const PLAIN_KEY = /^[A-Za-z0-9_.-]{1,128}$/
 
 /**
- * Applies a `default-server` or `server` line to the inherited settings. HAProxy may skip a
- * `default-server` inside an `.if`, so such a line can turn `checked` off, but not on. Otherwise
- * Muster could wait for a check that never comes.
+ * Applies the options of a `default-server` or `server` line to the inherited settings. Because HAProxy
+ * may skip a `default-server` line inside an `.if`, such a line can turn `checked` off but not on.
+ * Otherwise, Muster could wait for a health check that never runs.
  */
 function withOptions(words: readonly string[], inherited: Inherited, isConditional = false): Inherited {
   const checked = settingIn(words, 'check') ?? inherited.checked
@@ -349,7 +378,7 @@ function withOptions(words: readonly string[], inherited: Inherited, isCondition
     backup: inherited.backup && backup,
     disabled: inherited.disabled || disabled,
     checked: inherited.checked && checked,
-    // If in doubt, assume that the server sets its own weight.
+    // If in doubt, assume that the server reports its own weight through an agent check.
     agentChecked: inherited.agentChecked || agentChecked,
   }
 }
@@ -366,7 +395,7 @@ function parseServer({ words, quoted }: SplitLine, { title, inherited }: Draft):
   const [, name = '', address = ''] = words
   const key = `${nameIn(title)}/${name}`
   const { ip, port } = parseAddress(address)
-  const rest = ip === undefined ? [address] : [] // what only a reload can change, such as a host name
+  const rest = ip === undefined ? [address] : [] // collects what only a reload can change, such as a host name
   const amounts: Record<'weight' | 'maxconn', number | undefined> = {
     weight: undefined,
     maxconn: undefined,
@@ -374,7 +403,7 @@ function parseServer({ words, quoted }: SplitLine, { title, inherited }: Draft):
   let track: string | undefined
   for (let i = 3; i < words.length; i++) {
     const [word = '', value = ''] = words.slice(i, i + 2)
-    if (word === 'track') track = value // both words stay in `rest`, too
+    if (word === 'track') track = value // both words are also kept in `rest`
     if (word === 'disabled') continue
     if ((word === 'weight' || word === 'maxconn') && isValidAmount(word, value)) {
       amounts[word] = Number(value)
@@ -396,15 +425,18 @@ function parseServer({ words, quoted }: SplitLine, { title, inherited }: Draft):
   }
 }
 
-/** Tells whether HAProxy's socket accepts the value. */
+/** Returns true if HAProxy's runtime socket accepts the value as a weight or `maxconn`. */
 function isValidAmount(kind: 'weight' | 'maxconn', value: string): boolean {
   return /^\d{1,9}$/.test(value) && (kind === 'maxconn' || Number(value) <= 256)
 }
 
-/** Matches the prefixes of an address family. They change nothing for an IP address. */
+/** Matches an address family prefix such as `ipv4@`, which makes no difference for an IP address. */
 const FAMILY = /^(?:ipv[46]|tcp[46]?)@/
 
-/** Reads `10.0.0.1`, `10.0.0.1:+1000` or `fd00::1:`. For HAProxy, the last colon always begins the port. */
+/**
+ * Parses an address without a fixed port, such as `10.0.0.1`, `10.0.0.1:+1000` or `fd00::1:`. HAProxy
+ * always treats the last colon as the start of the port.
+ */
 function parseIpWithoutPort(address: string): string | undefined {
   const [, inBrackets, beforeColon, plain] =
     /^(?:\[(.+)\](?::(?:[+-]\d+|0)?)?|(.+):(?:[+-]\d+|0)?|([^:]+))$/.exec(
@@ -422,7 +454,10 @@ function parseAddress(address: string): { ip: string | undefined; port: number |
   return { ip, port }
 }
 
-/** Writes an IP as `show servers state` does. Undefined for a host name, or an IP with a zone. */
+/**
+ * Formats an IP address the way `show servers state` does. Returns undefined for a host name, or for an
+ * IPv6 address with a zone.
+ */
 function canonicalAddress(ip: string): string | undefined {
   const family = isIP(ip)
   if (family !== 6) return family === 4 ? ip : undefined
@@ -431,7 +466,7 @@ function canonicalAddress(ip: string): string | undefined {
 
 interface SplitLine {
   readonly words: readonly string[]
-  /** The words whose quotes change their meaning, still quoted, for example `"$A"`. */
+  /** The words whose quotes affect their meaning, with the quotes intact, such as `"$A"`. */
   readonly quoted: readonly string[]
 }
 
@@ -441,14 +476,14 @@ interface SplitLine {
  */
 function splitWords(raw: string): SplitLine {
   const line = raw.endsWith('\r') ? raw.slice(0, -1) : raw
-  if (line.includes('\0')) return { words: [line], quoted: [] } // HAProxy refuses \0, even in a comment
+  if (line.includes('\0')) return { words: [line], quoted: [] } // HAProxy rejects \0, even in a comment
   const spans = spansOf(line)
   if (!QUOTING.test(line)) return { words: spans, quoted: [] }
   const quoted = spans.filter(span => QUOTING.test(span) && !NEEDLESS_QUOTES.test(span))
   return { words: spans.map(unquoted), quoted }
 }
 
-/** Returns the words of a line as they are written, with their quotes, but without a comment. */
+/** Splits a line into its words as they are written, keeping their quotes and dropping any comment. */
 export function spansOf(line: string): readonly string[] {
   const found: readonly string[] = line.match(SPAN) ?? []
   const commentStart = found.indexOf('#')
@@ -456,18 +491,18 @@ export function spansOf(line: string): readonly string[] {
 }
 
 const QUOTING = /["'\\]/
-/** A word with its quotes, or the `#` that begins a comment. */
+/** Matches a word including its quotes, or the `#` that starts a comment. */
 const SPAN = /(?:"(?:\\.?|[^"\\])*(?:"|$)|'[^']*(?:'|$)|\\.?|[^ \t"'\\#])+|#/gs
 const NEEDLESS_QUOTES = /^(?:"[^"'\\$# \t\r]*"|'[^"'\\$# \t\r]*')$/
 
-/** Removes the quotes from a word of HAProxy's file. Backslashes stay. */
+/** Removes the quotes from a word in HAProxy's configuration, but keeps any backslashes. */
 export function unquoted(span: string): string {
   return span.replace(/"((?:\\.?|[^"\\])*)"?|'([^']*)'?/gs, '$1$2')
 }
 
 /**
- * Joins the words, and repeats the quoted ones in a comment: `bind "$A"` becomes `bind $A #
- * "$A"`. So `"$A"` (a variable) and `'$A'` (plain text) still differ.
+ * Joins the words into a line, and repeats the quoted words in a comment. For example, `bind "$A"`
+ * becomes `bind $A # "$A"`. This keeps `"$A"` (a variable) distinct from `'$A'` (plain text).
  */
 function joinWords(words: readonly string[], quoted: readonly string[]): string {
   const text = words

@@ -31,7 +31,10 @@ import { protectionLines, rateTableLines, spellingTests } from './protections.ts
 import { roomLines, TURN_TABLE_LINES, turnLines } from './turns.ts'
 import { forwardedLines, idleLines, limitLines, TABLE_LINES, targetLines } from './visitors.ts'
 
-/** A numbered `server` line. `occupant` is the `ip:port` that uses it, undefined if none does. */
+/**
+ * A numbered `server` line. `occupant` is the `ip:port` of the server that is assigned to it, or
+ * undefined if the slot is free.
+ */
 interface Slot {
   readonly number: number
   readonly occupant: string | undefined
@@ -43,7 +46,7 @@ export type TemplateData = ReturnType<typeof templateData>
 export type DataCache = Map<string, { readonly key: string; readonly data: unknown }>
 type ServerData = ReturnType<typeof serverData>
 
-/** The servers that a user's template lists itself. */
+/** The servers that are hard-coded in a custom template. */
 interface StaticServers {
   readonly ids: ReadonlySet<number>
   isTaken(name: string): boolean
@@ -51,12 +54,13 @@ interface StaticServers {
 }
 
 /**
- * Builds the data that a template can use. Lists that few templates use are getters, so they cost
- * nothing unless they are used.
- * @param maxconn HAProxy's `maxconn`, as far as the descriptor limit allows it
- * @param staticServers the template's fixed servers. They are left out of `servers` and `addresses`
- * @param cache the parts of earlier calls with this `config`. An unchanged pool or frontend stays the same
- * object, so that its text is not rendered again
+ * Builds the data that is passed to a template. Lists that few templates need are getters, so they are
+ * only computed when used.
+ * @param maxconn HAProxy's `maxconn`, capped by the open file limit
+ * @param staticServers the servers that are hard-coded in the template. They are omitted from `servers`
+ *   and `addresses`.
+ * @param cache results from earlier calls with the same `config`. An unchanged pool or frontend keeps
+ *   its object identity, so that its text doesn't have to be rendered again.
  */
 export function templateData(
   config: BalancerConfig,
@@ -80,7 +84,10 @@ export function templateData(
     const inPool = byPool.get(name) ?? []
     return reuse(`pool ${name}`, [inPool, slots.get(name)?.map(slot => slot.occupant)], () => ({
       ...poolData(name, config, pool),
-      /** Lines that keep one visitor or one pool from filling HAProxy. They need `settings.tableLines`. */
+      /**
+       * Lines that keep a single client or pool from using up HAProxy's capacity. They require
+       * `settings.tableLines`.
+       */
       roomLines: roomLines(name, config, maxconn),
       slots: slotsData(slots.get(name) ?? [], inPool, config, pool),
       get servers() {
@@ -103,9 +110,9 @@ export function templateData(
       return members.map(({ name, host, ip }) => ({ name, host, ip }))
     },
     /**
-     * The servers of all pools in one list, for simple templates that were written before Muster. `host`
-     * is the member's name. A member's second server gets `name:port`, because HAProxy needs unique
-     * names.
+     * The servers of all pools in one list, for simple templates that predate Muster. `host` is the
+     * member's name. If a member has a second server, that server is called `name:port`, because
+     * HAProxy needs unique names.
      */
     get addresses() {
       return addressesOf(sorted(inUse.filter(isNotStatic)), staticServers)
@@ -117,35 +124,42 @@ export function templateData(
       statsBind: config.stats === false ? null : formatAddress(config.stats),
       oldWorkerMs: config.old_workers.max_age,
       /**
-       * The root directory of HAProxy's workers. Null if they run as the agent's user, without a chroot.
+       * The chroot directory of HAProxy's workers. Null if they run as the agent's user, without a
+       * chroot.
        */
       chroot: config.workerUser === undefined ? null : chrootOf(config),
       workerLines: workerLines(config),
-      /** Lines for `global`. They load the actions that `watchLines` use. */
+      /** Lines for the `global` section that load the Lua actions used by `watchLines`. */
       luaLines: luaLines(config),
-      /** Sections with the stick tables of `limitLines` and of the lines of pools. */
+      /** The sections that define the stick tables used by `limitLines` and by the pools' rules. */
       tableLines: [
         ...TABLE_LINES,
         ...TURN_TABLE_LINES,
         ...AFFINITY_TABLE_LINES,
         ...rateTableLines(config),
       ],
-      /** Lines for `defaults`: the timeouts of clients, which are longer behind `trusted_proxies`. */
+      /**
+       * Lines for the `defaults` section that set the client timeouts, which are longer if
+       * `trusted_proxies` is set.
+       */
       idleLines: idleLines(config),
-      /** The section in which requests wait while the agent is replaced. */
+      /** The section in which requests wait while the agent restarts. */
       tarpitLines: tarpitLines(config, maxconn),
-      /** The section through which a deploy sends its own requests. */
+      /** The section through which a deploy sends test requests directly to a server. */
       ownRequestLines: ownRequestLines(config),
       hasStickTables: pools.some(({ stickOn }) => stickOn !== null),
-      /** Lines for the end of `global`. Tables with `peers muster` survive reloads, and all balancers share them. */
+      /**
+       * Lines for the end of the `global` section. They make stick tables that use `peers muster`
+       * survive reloads, and share those tables between all load balancers.
+       */
       peersLines: peersLines(config),
-      /** The `log-format` of the access log. Null: there is none. */
+      /** The `log-format` of the access log, or null if the access log is off. */
       accessLog: config.access_log === false ? null : ACCESS_LOG_FORMAT,
       tcp: poolsAndFrontends.some(({ mode }) => mode === 'tcp'),
     },
     /**
-     * Template parts for `tls.hosts`. Put `crt` into a `bind` line, and `lines` into the frontend of
-     * port 80.
+     * Template parts for `tls.hosts`. Put `crt` on a `bind` line, and `lines` in the frontend that
+     * listens on port 80.
      */
     acme: {
       crt: challenges.length === 0 ? '' : orderedOptions(config),
@@ -160,7 +174,7 @@ export function templateData(
       global: extraLines(config.extra.global, 'global'),
       defaults: extraLines(config.extra.defaults, 'defaults'),
       stats: extraLines(config.extra.stats, 'stats'),
-      /** True if `defaults` has the user's own response for status 503. */
+      /** True if the custom lines for `defaults` define their own response for status 503. */
       hasErrorPage: config.extra.defaults.some(line =>
         /^(?:errorfiles|(?:error\w+|http-error status) 503)\s/.test(line),
       ),
@@ -182,37 +196,45 @@ function frontendData(
     name: frontendNameOf(name, config),
     tcp: isTcp,
     /**
-     * The text for `bind {{bind}}`. With several addresses, it contains a further `bind` line for each.
+     * The text for `bind {{bind}}`. If there are several addresses, it includes an additional `bind`
+     * line for each one after the first.
      */
     bind: binds.join('\n    bind '),
     binds,
     pool: frontend.pool,
     extra: extraLines(linesFor(config.extra.frontends, name), `frontends.${name}`),
-    /** Lines that keep one address from using up the connections. They need `settings.tableLines`. */
+    /**
+     * Lines that keep a single IP address from using up all connections. They require
+     * `settings.tableLines`.
+     */
     limitLines: limitLines(frontend, config, maxconn),
-    /** Lines that refuse or correct a host or a path that rules could misread. */
+    /** Lines that reject or normalize a host or path that other rules could misinterpret. */
     targetLines: targetLines(frontend, config),
-    /** Lines that replace the `X-Forwarded-*` headers of visitors. */
+    /** Lines that replace the `X-Forwarded-*` headers sent by clients. */
     forwardedLines: forwardedLines(frontend, config),
     routes: routesData(frontend, config),
     tls: frontend.tls !== null || binds.some(bind => / ssl( |$)/.test(bind)),
     redirectToHttps: frontend.redirect_to_https,
-    /** Tests for an `acl`: the domains of pools, which are redirected also without `redirectToHttps`. */
+    /**
+     * ACL tests that match the pools' domains, which are redirected to HTTPS even without
+     * `redirectToHttps`.
+     */
     httpsDomains: redirectTests(frontend, config),
-    /** The port in a redirect: `:8443`, or empty for 443. */
+    /** The port suffix for redirects to HTTPS, such as `:8443`. Empty for port 443. */
     httpsPort: httpsPortOf(frontend),
-    /** In mode tcp, clients have the same timeout as servers. */
+    /** The client timeout. In TCP mode, it is the same as the pool's server timeout. */
     timeoutClientMs: isTcp ? (config.pools[frontend.pool ?? '']?.timeouts.server ?? 3_600_000) : 60_000,
   }
 }
 
 /**
- * Returns the lines by which HAProxy answers ACME's HTTP-01 challenge (RFC 8555, section 8.3). The
- * response is the token from the path, a dot, and the account's thumbprint.
+ * Returns the lines with which HAProxy responds to ACME's HTTP-01 challenge (RFC 8555, section 8.3).
+ * The response consists of the token from the path, a dot, and the account's thumbprint.
  *
- * For a wildcard such as `*.shop.test`, HAProxy answers the challenges of all names below it. Otherwise
- * any server of a pool could answer them, and get certificates for these names. Challenges for other
- * host names go to the servers, because certbot may be waiting for them.
+ * For a wildcard such as `*.shop.test`, HAProxy responds to the challenges for all subdomains.
+ * Otherwise, any server in a pool could respond to them and obtain certificates for those subdomains.
+ * Challenges for other domains are passed on to the servers, because certbot may be waiting for them
+ * there.
  */
 function challengeLines(config: BalancerConfig): string[] {
   const { acme } = config
@@ -227,8 +249,9 @@ function challengeLines(config: BalancerConfig): string[] {
 }
 
 /**
- * Returns the dashboard's backend, and the rule that leads to it. The backend itself redirects plain
- * HTTP to HTTPS. So a mistake in a template cannot make browsers send the dashboard's keys unencrypted.
+ * Returns the dashboard's backend, and the rule that routes requests to it. The backend itself
+ * redirects plain HTTP to HTTPS, so that a mistake in a template can't make browsers send the
+ * dashboard's keys unencrypted.
  */
 function dashboardData(config: BalancerConfig) {
   const host = config.dashboardHost
@@ -240,7 +263,7 @@ function dashboardData(config: BalancerConfig) {
     'timeout server 60s',
     'option http-server-close',
     `http-request redirect location ${dashboardOrigin(host, config)}/ unless { ssl_fc }`,
-    'http-request disable-l7-retry', // an action must not run twice
+    'http-request disable-l7-retry', // a dashboard action must not be executed twice
     `server agent unix@${dashboardPath(config)} no-check`,
   ]
   return {
@@ -265,25 +288,25 @@ function routeData(
   if (host.length > 0) acls.push(`${id}.host`)
   if (path) acls.push(`${id}.path`)
   return {
-    /** Unique within its frontend, for the names of ACLs. */
+    /** An ID that is unique within the frontend, and is used to name the route's ACLs. */
     id,
     hosts: host.map(name =>
       name.startsWith('*.') ? { match: 'end', value: name.slice(1) } : { match: 'str', value: name },
     ),
-    /** The lines of the ACL `ID.path`. */
+    /** The tests that make up the route's `ID.path` ACL. */
     pathTests: path
       ? [...pathTests(path), ...(isClosed(config.pools[pool]) ? spellingTests(path) : [])]
       : [],
-    /** A request must match all these ACLs. */
+    /** The names of the ACLs that a request must all match to take this route. */
     condition: acls.join(' '),
     pool,
   }
 }
 
 /**
- * Returns the ACL tests for a route's path. The forms that come from Traefik (`/api*` and `/api$`) also
- * match `/%61pi` and `//api`, as they do in Traefik. Otherwise such spellings could bypass a route that
- * protects a path.
+ * Returns the ACL tests for a route's path. The path forms that come from Traefik (`/api*` and `/api$`)
+ * also match `/%61pi` and `//api`, as they do in Traefik. Otherwise, a client could use such a spelling
+ * to bypass a route that protects the path.
  */
 function pathTests(path: string): string[] {
   if (!/[*$]$/.test(path)) return [`path -m str ${path}`, `path -m beg ${path}/`]
@@ -292,10 +315,13 @@ function pathTests(path: string): string[] {
 }
 
 /**
- * Returns the frontend that stands in for the request queue between two agents. It answers 425 after a
- * pause, so HAProxy's `retries` last for at least 7.5 s. Without it, HAProxy would use them up at once.
- * The stopping agent returns all its requests together, so the backlog must be large. But a request needs
- * a second connection here. If waiting requests had all of `maxconn`, the tarpit could accept none.
+ * Returns the frontend that stands in for the request queue while the agent restarts. It responds with
+ * 425 after a delay, which makes HAProxy's `retries` last for at least 7.5 s instead of being used up
+ * immediately.
+ *
+ * The backlog must be large, because a stopping agent hands back all its requests at once. However,
+ * each request needs a second connection to reach the tarpit, so if waiting requests took up all of
+ * `maxconn`, the tarpit couldn't accept any of them.
  */
 function tarpitLines(config: BalancerConfig, maxconn: number): string[] {
   const owner = config.workerUser === undefined ? '' : ' user haproxy'
@@ -312,9 +338,10 @@ function tarpitLines(config: BalancerConfig, maxconn: number): string[] {
 }
 
 /**
- * Returns the section that passes a request of the agent to the server that its header names, in the
- * protocol of that server's pool. Only the agent can open the socket. The request passes no frontend and no
- * backend of visitors. So it needs no route and no password, and it is in no log and in no counter.
+ * Returns the section that forwards the agent's own requests to the server named in a header, using the
+ * protocol of that server's pool. Only the agent can open the section's socket. These requests bypass
+ * the frontends and backends that clients use, so they need no route or password, and they don't appear
+ * in logs or counters.
  */
 function ownRequestLines(config: BalancerConfig): string[] {
   const pools = Object.entries(config.pools).filter(
@@ -352,7 +379,10 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
     balance: pool.balance,
     /** True if `balance` chooses the server by a hash. */
     hashes: hashes(pool),
-    /** HAProxy's variable with the time until which the queue serves the newest request first. */
+    /**
+     * The name of the HAProxy variable that holds the time until which the queue serves the newest
+     * request first.
+     */
     lifoVariable: markVariable('lifo', name),
     checkPath: check.http,
     checkHost: check.host,
@@ -361,36 +391,60 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
     checkTimeoutMs: checkTimeoutOf(pool),
     checkFall: check.fall,
     checkRise: check.rise,
-    /** The intervals between checks of a server that is up, changing its state, or down. */
+    /**
+     * The health check interval for a server that is up. `checkFastMs` applies while a server is
+     * changing state, and `checkDownMs` while it is down.
+     */
     checkIntervalMs: check.interval,
     checkFastMs: Math.min(200, check.interval),
     checkDownMs: Math.min(500, check.interval),
-    /** True if a cookie keeps clients on a server. `cookieName` and `cookieKey` are used only then. */
+    /**
+     * True if the pool uses cookie-based sticky sessions. `cookieName` and `cookieKey` only apply in
+     * that case.
+     */
     sticky: sticky?.cookie !== undefined,
     cookieName: sticky?.cookie ?? 'SRV',
     cookieKey: sticky?.key ?? name,
-    /** `stickOn` and `stickType`, for a table that keeps clients on their server. */
+    /**
+     * Adds `stickOn` and `stickType`, which configure the stick table for sticky sessions by header or
+     * IP address.
+     */
     ...stickTable(sticky),
-    /** Lines that keep a page on its server during a deploy. They need `slots` and `settings.tableLines`. */
+    /**
+     * Lines that send a page's requests to the server that served the page, during a deploy. They
+     * require `slots` and `settings.tableLines`.
+     */
     affinityLines: affinityLines(name, pool),
-    /** Lines for `basic_auth` and the other protections, and for maintenance. They need `settings.tableLines`. */
+    /**
+     * Lines for `basic_auth` and the other protections, and for maintenance mode. They require
+     * `settings.tableLines`.
+     */
     protectionLines: protectionLines(name, pool, config),
-    /** Lines that keep one visitor from taking all workers. They need `settings.tableLines` and `settings.luaLines`. */
+    /**
+     * Lines that keep a single client from occupying all of the application's workers. They require
+     * `settings.tableLines` and `settings.luaLines`.
+     */
     turnLines: turnLines(name, pool),
     retries: retriesOf(pool),
-    /** The values of `retry-on`, for methods that may be retried and for all others. */
+    /**
+     * The `retry-on` values for methods that may be retried. `retryOnUnsafe` has the values for all
+     * other methods.
+     */
     retryOn: retryOnOf(pool, attempts),
     retryOnUnsafe: retryOnOf(pool, unsafeAttempts),
     /**
-     * Lines that limit how often a request is sent: for methods that may be retried, and for all
-     * others.
+     * Lines that limit how often a request is sent, for methods that may be retried. `watchLinesUnsafe`
+     * has the lines for all other methods.
      */
     watchLines: watchLines(name, attempts),
     watchLinesUnsafe: watchLines(name, unsafeAttempts),
-    /** True if `watchLinesUnsafe` also watch the first attempt of a request. */
+    /** True if the `watchLinesUnsafe` rules also watch a request's first attempt. */
     isUnsafeWatched: unsafeAttempts === 0,
     h2: pool.protocol === 'h2',
-    /** The unix socket where requests wait while no server is up. Null if they do not wait. */
+    /**
+     * The path of the Unix socket where requests wait while no server is up. Null if queueing is turned
+     * off.
+     */
     queue: hold.time === 0 ? null : queuePath(config, name),
     holdMs: hold.time,
     slowStartMs: pool.slow_start || null,
@@ -403,7 +457,10 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
      * queue of HAProxy 3.2, so the built-in templates work around it.
      */
     isUnlimitedLeastconn: pool.balance === 'leastconn' && !pool.max_connections,
-    /** Options for each `server` line: TLS, HTTP/2, PROXY protocol. Empty, or begins with a space. */
+    /**
+     * Options for each `server` line, for TLS, HTTP/2 and the PROXY protocol. The string is either
+     * empty or starts with a space.
+     */
     serverOptions: serverOptions(pool),
     serverTls: pool.server_tls !== null,
     extra: extraLines(linesFor(config.extra.pools, name), `pools.${name}`),
@@ -418,14 +475,16 @@ function linesFor(byName: Readonly<Record<string, readonly string[]>>, name: str
   return Object.hasOwn(byName, name) ? byName[name] : undefined
 }
 
-/** Appends the setting's name to each line as a comment, so that `checkConfig` can name it in errors. */
+/**
+ * Appends the setting's name to each line as a comment, so that `checkConfig` can name it in errors.
+ */
 function extraLines(lines: readonly string[] = [], setting: string): string[] {
   return lines.map(line => `${line} # ${EXTRA}.${setting}`)
 }
 
 /**
- * Returns the lines `chroot`, `user` and `group` for HAProxy's workers. Leaves out each line that the
- * user has set in `balancer.extra`.
+ * Returns the `chroot`, `user` and `group` lines for HAProxy's workers, except for any that the user
+ * already set in `balancer.extra`.
  */
 function workerLines(config: BalancerConfig): string[] {
   if (config.workerUser === undefined) return []
@@ -456,7 +515,7 @@ function serverOptions({ server_tls: tls, send_proxy: proxy, protocol }: PoolSet
   return options.map(option => ` ${option}`).join('')
 }
 
-/** Sorts servers, so that the order in which they joined does not change the file. */
+/** Sorts servers, so that the generated file doesn't depend on the order in which they joined. */
 function sorted(servers: readonly TemplateServer[]): TemplateServer[] {
   const key = (server: TemplateServer) => `${server.pool}\0${server.name}\0${formatAddress(server)}`
   return [...servers].sort((a, b) => (key(a) < key(b) ? -1 : 1))
@@ -476,25 +535,25 @@ function addressesOf(
 }
 
 /**
- * Returns a unique server name, and adds it to `taken`: the host, or else the host with its port or a
- * hash.
+ * Chooses a unique name for a server, and adds it to `taken`. The name is the server's host, followed
+ * by its port or a hash if the host alone is already taken.
  */
 function uniqueName(server: TemplateServer, taken: Set<string>, staticServers?: StaticServers): string {
   const { host, port } = server
   const isTaken = (name: string) => taken.has(name) || staticServers?.isTaken(name) === true
   let name = isTaken(host) ? `${host}:${port}` : host
   if (isTaken(name)) name = `${host}:${fnv1a(formatAddress(server))}`
-  while (isTaken(name)) name += '_' // other members can have all these names
+  while (isTaken(name)) name += '_' // other members may already have taken all of these names
   taken.add(name)
   return name
 }
 
 function namedServers(servers: readonly TemplateServer[], staticServers?: StaticServers): ServerData[] {
-  const taken = new Set(['muster_queue']) // the built-in templates have a server `muster_queue`
+  const taken = new Set(['muster_queue']) // reserved for the request queue in the built-in templates
   const ids = new Set(staticServers?.ids)
   return servers.map(server => {
     const unique = uniqueName(server, taken, staticServers)
-    // Consistent hashing places a server by its id, so the id must not depend on other servers.
+    // Consistent hashing places a server by its ID, so the ID must not depend on the other servers.
     let id = 1_000_000 + (fnv1a(unique) % 1_000_000_000)
     while (ids.has(id)) id++
     ids.add(id)
@@ -517,29 +576,31 @@ function slotsData(
   })
 }
 
-/** The ids below this number are reserved for slots. No pool has so many. */
+/** Server IDs below this number are reserved for slots. No pool has that many slots. */
 const SLOT_IDS = 100_000
 /** HAProxy's consistent hashing uses only the lowest 20 bits of an id. */
 const HASHED_IDS = 2 ** 20
 
 /**
- * Returns the number at which the server ids of a pool's slots begin.
+ * Returns the number at which the server IDs of a pool's slots start.
  *
- * If the pool has a stick table, each balancer gets its own range of ids. Balancers share the table's
- * entries, and each entry has a server's address and id. If that address is gone, HAProxy uses the id.
- * So with the same ids on all balancers, one server would get all clients of a removed server.
+ * If the pool has a stick table, each load balancer gets a separate range of IDs. Load balancers share
+ * the table's entries, each of which holds a server's address and ID, and HAProxy falls back to the ID
+ * if that address no longer exists. If all load balancers used the same IDs, a single server would
+ * therefore get all the clients of a removed server.
  */
 function firstSlotId({ node }: BalancerConfig, { sticky }: PoolSettings): number {
-  const first = 100 // id 99 belongs to the server where requests wait
+  const first = 100 // ID 99 belongs to the request queue's server
   if (stickTable(sticky).stickOn === null) return first
   return first + HASHED_IDS + (fnv1a(node.name) % 20_000) * SLOT_IDS
 }
 
 /**
- * Derives the id of each slot from its server's address, so that all balancers hash a request to the
- * same server. Consistent hashing places a server by its id, and each balancer fills its slots in
- * another order. Only a reload can change an id, so a free slot keeps its last id.
- * @returns the ids by slot number, for the slots that have had a server
+ * Derives each slot's ID from its server's address, so that all load balancers hash a request to the
+ * same server. This is needed because consistent hashing places a server by its ID, and each load
+ * balancer fills its slots in a different order. Only a reload can change an ID, so a free slot keeps
+ * its last ID.
+ * @returns the IDs keyed by slot number, for the slots that have ever had a server
  */
 function idsByAddress(slots: readonly Slot[]): Map<number, number> {
   const key = (slot: Slot) => `${slot.occupant === undefined ? 'free' : ''} ${slot.lastOccupant}`
@@ -577,7 +638,7 @@ function serverData(name: string, id: number, server: ServerOrFreeSlot) {
     weight: server.targetState === 'drain' ? 0 : server.weight,
     disabled: server.targetState === 'maint',
     draining: server.targetState === 'drain',
-    /** ` disabled`, or empty. Quicker than an `{{#if}}` on each line. */
+    /** Either ` disabled` or an empty string. This renders faster than an `{{#if}}` on every line. */
     disabledOption: server.targetState === 'maint' ? ' disabled' : '',
     /**
      * The member's name as a comment, such as ` # web-2`. Empty for a free slot. Also empty for a server

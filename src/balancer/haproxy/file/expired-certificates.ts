@@ -1,15 +1,20 @@
 /**
- * HAProxy chooses a certificate by its names, key type and position, even if it has expired. So when a certificate of
- * the user's and one that Muster has ordered share a domain, HAProxy must not have the expired one of the two. Pure.
+ * Keeps HAProxy from serving an expired certificate when a valid one is available. HAProxy chooses a
+ * certificate by its domains, key type and position, even if it has expired. So if a user's certificate
+ * and an ACME certificate cover the same domain, the expired one must not be loaded. The functions in
+ * this file do no I/O.
  */
 import type { Attachment, Attachments, Certificate } from './attachments.ts'
 
-/** A certificate counts as expired this long before its end, so that it is replaced before a client rejects it. */
+/**
+ * A certificate is treated as expired this long before it actually expires, so that it is replaced
+ * before any client rejects it.
+ */
 const MARGIN_MS = 60_000
 
 /**
- * Replaces each expired certificate among the user's files by a valid ordered one that shares a domain with it.
- * A former replacement is undone if it no longer applies.
+ * Replaces each expired certificate in the user's files with a valid ACME certificate that shares a
+ * domain with it. An earlier replacement is undone if it no longer applies.
  */
 export function withReplacements(files: Attachments, ordered: Attachments, nowMs: number): Attachments {
   const replace = (file: Attachment): Attachment => {
@@ -21,7 +26,10 @@ export function withReplacements(files: Attachments, ordered: Attachments, nowMs
   return new Map([...files].map(([path, file]) => [path, replace(file)]))
 }
 
-/** Returns a valid certificate that shares a domain with `file`. Undefined unless `file` is an expired certificate. */
+/**
+ * Finds a valid certificate that shares a domain with `file`. Returns undefined if there is none, or if
+ * `file` isn't an expired certificate.
+ */
 export function findReplacement(
   file: Attachment | undefined,
   candidates: Attachments,
@@ -34,7 +42,10 @@ export function findReplacement(
   )
 }
 
-/** Tells whether a file has an expired certificate, even if that has been replaced in HAProxy. */
+/**
+ * Returns true if a file contains an expired certificate, even if HAProxy was given a replacement for
+ * it.
+ */
 export function hasExpired(file: Attachment, nowMs: number): boolean {
   const validity = file.kind === 'certificate' ? (file.replaces ?? file).validity : undefined
   return validity !== undefined && validity.endsAtMs <= nowMs + MARGIN_MS

@@ -2,7 +2,7 @@ import { type BalancerConfig, luaPath, ONLY_QUEUE_CONNECTIONS } from '../config/
 import { AVOID_HOST_LUA, RESTORE_LINES, smallPoolRules } from './avoid-host.ts'
 import { TURN_LUA } from './turns.ts'
 
-/** Returns the lines of the section `global` that load Muster's Lua script. */
+/** Returns the lines for the `global` section that load Muster's Lua script. */
 export function luaLines(config: BalancerConfig): string[] {
   return [
     '.if !feature(LUA)',
@@ -15,19 +15,20 @@ export function luaLines(config: BalancerConfig): string[] {
 }
 
 /**
- * A condition that is true if HAProxy had the whole request before it connected. Only Lua can watch other
- * requests: if their client stalls while a rule waits, version 2.6 treats them as tunnels.
+ * A condition that is true if HAProxy received the whole request before it connected to the server.
+ * Other requests have to be watched in Lua, because HAProxy 2.6 treats a request as a tunnel if its
+ * client stalls while a rule is waiting.
  */
 const IS_WHOLE = '{ var(txn.muster_whole) -m found }'
 
 /**
- * Returns the lines that stop a request after `retriesMax` retries. HAProxy's `retries` cannot do this,
- * because it also counts failed connections. So these lines use `tcp-response` rules, which run only for
- * attempts that have reached a server.
+ * Returns the lines that limit a request to `retriesMax` retries. HAProxy's `retries` option can't do
+ * this, because it also counts failed connections. These lines use `tcp-response` rules instead, which
+ * only run for attempts that reached a server.
  */
 export function watchLines(pool: string, retriesMax: number): string[] {
   const forEachAttempt = [
-    'tcp-response inspect-delay 24d', // no limit of its own: `timeout server` ends the wait
+    'tcp-response inspect-delay 24d', // effectively unlimited, because `timeout server` ends the wait
     'tcp-response content accept if { srv_name muster_queue }',
   ]
   const watch = `tcp-response content lua.muster_watch ${retriesMax}`
@@ -35,8 +36,9 @@ export function watchLines(pool: string, retriesMax: number): string[] {
     return [
       ...forEachAttempt,
       `tcp-response content set-var(txn.muster_since,ifnotset) date(0,ms) if ${IS_WHOLE}`,
-      // This rule waits for the response. So Lua runs only if none comes, an interim one, or a 425.
-      // After an early reset, version 3.2 would drop a rule that waits, and close the client's connection.
+      // This rule waits for the response, so Lua only runs if there is no response, an interim
+      // response, or a 425. The `bc_err` test avoids waiting after an early connection reset, when
+      // HAProxy 3.2 would drop the rule and close the client's connection.
       `tcp-response content accept if ${IS_WHOLE} !{ bc_err gt 0 } { status 200:424 426:999 }`,
       watch,
     ]
@@ -53,20 +55,24 @@ export function watchLines(pool: string, retriesMax: number): string[] {
 }
 
 /**
- * The timeout for an upload. It is a little longer than `timeout client`, so that HAProxy 3 does not
- * blame the server for a client that stalls.
+ * The server timeout for an upload. It is slightly longer than `timeout client`, so that HAProxy 3
+ * doesn't blame the server when a client stalls.
  */
 export const UPLOAD_MS = 62_000
-/** Lua cannot see the end of an upload. So its time limit for a response includes the time for a body at this speed. */
+/**
+ * The assumed speed of an upload. Lua can't tell when an upload ends, so its response timeout includes
+ * the time to send the body at this speed.
+ */
 const UPLOAD_BYTES_PER_MS = 4
 
-/** A request marks servers as down after this many failed connections, as `error-limit` does. */
+/** After this many failed connections, a request marks servers as down, as `error-limit` does. */
 const FAILURES_MAX = 3
 
 /**
- * Returns an expression that lists the servers of a request's attempts, such as `slot2/slot1/`. `field`
- * ends the expression while the list is short, so an ordinary request runs no Lua. It never has a value.
- * @param evaluations how often HAProxy evaluates the expression for one attempt
+ * Returns an expression that records which servers a request has tried, in a list such as
+ * `slot2/slot1/`. While the list is short, the `field` converter ends the evaluation, so an ordinary
+ * request runs no Lua. The expression never yields a value.
+ * @param evaluations how many times HAProxy evaluates the expression per attempt
  */
 export function attemptExpression(pool: string, evaluations: number): string {
   return [
@@ -98,17 +104,18 @@ export function markCommand(mark: PoolMark, pool: string): string {
 }
 
 /**
- * Tells whether a log line is a harmless message of HAProxy 2.6. That version logs it when
- * `muster_watch` tries to yield after a connection reset, or the client leaves during `muster_turn`.
+ * Returns true if a log line is a harmless message from HAProxy 2.6. That version logs it when
+ * `muster_watch` tries to yield after a connection reset, or when the client disconnects during
+ * `muster_turn`.
  */
 export function isLuaNoise(line: string): boolean {
   return /Lua function 'muster_(watch|turn)': (aborting Lua processing|yield not allowed)/.test(line)
 }
 
 /**
- * Muster's Lua script for HAProxy. Its actions and converters do what HAProxy's own rules cannot do
- * (docs/decisions/0022). A small request that is answered at its first attempt runs none of them, so
- * HAProxy's threads do not wait for Lua's one lock.
+ * Muster's Lua script for HAProxy, whose actions and converters do what HAProxy's rules can't
+ * (docs/decisions/0022). A small request that succeeds on its first attempt runs none of them, so
+ * HAProxy's threads don't have to wait for the global Lua lock.
  */
 export const LUA_SCRIPT = `-- Written by Muster. Changes made here are lost.
 

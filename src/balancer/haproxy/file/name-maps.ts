@@ -1,9 +1,10 @@
 /**
- * The maps in which HAProxy looks up host names. A request costs the same with 500 names as with one, and
- * commands change a name without a reload.
+ * Generates the maps in which HAProxy looks up domains. With maps, a request costs the same for 500
+ * domains as for one, and runtime commands can change a domain without a reload.
  *
- * Their entries are comments at the end of HAProxy's file, and the map files are copies of these. So a
- * plan shows them, and whoever restores the file also restores the maps that fit its backends.
+ * The entries are stored as comments at the end of HAProxy's configuration file, and the map files are
+ * copied from there. This way, a plan shows the entries, and restoring the configuration file also
+ * restores the maps that match its backends.
  */
 import { hostOf, memoize } from '../../../base/tools/index.ts'
 import { type BalancerConfig, ORDERED_LIST } from '../config/config.ts'
@@ -13,24 +14,30 @@ import type { FrontendSettings } from '../config/schema.ts'
 type Route = FrontendSettings['routes'][number]
 type Place = Pick<BalancerConfig, 'runDir'>
 
-/** `domains.map` has the pool of each domain. `https.map` has the names with a certificate from Muster. */
+/**
+ * `domains.map` maps each domain to its pool. `https.map` lists the domains for which Muster obtains
+ * certificates.
+ */
 const MAPS = ['domains.map', 'https.map'] as const
 const HEADER = '\n# The entries of the maps. Muster copies them to the files with these names.\n'
 const HOST = 'req.hdr(host),host_only'
 
-/** Appends the entries of the maps to a rendered file that uses one of them. */
+/** Appends the map entries to a rendered configuration, if the configuration uses any of the maps. */
 export function withMapEntries(text: string, config: BalancerConfig): string {
   const isUsed = MAPS.some(name => text.includes(pathOf(config, name)))
   return isUsed ? `${text}${HEADER}${entriesOf(config)}` : text
 }
 
-/** Returns the part of HAProxy's file that has the entries of the maps. */
+/** Returns the part of HAProxy's configuration file that contains the map entries. */
 export function mapEntriesIn(text: string): string {
   const start = text.lastIndexOf(HEADER)
   return start === -1 ? '' : text.slice(start)
 }
 
-/** Returns the text of each map file, by its path. @param entries the result of `mapEntriesIn` */
+/**
+ * Returns the contents of each map file, keyed by path.
+ * @param entries the result of `mapEntriesIn`
+ */
 export function mapFilesOf(entries: string, place: Place): Map<string, string> {
   const lines = entries.split('\n')
   const textOf = (prefix: string) =>
@@ -39,8 +46,9 @@ export function mapFilesOf(entries: string, place: Place): Map<string, string> {
 }
 
 /**
- * Divides a frontend's routes into those before the map, those in it, and those after it. The map has the
- * routes of the pools' names, as far as they follow each other. Wildcards are not in it, because their order matters.
+ * Splits a frontend's routes into those before the domain map, those in it, and those after it. The map
+ * takes the first run of consecutive routes that come from the pools' domains. Wildcards are never in
+ * the map, because their order matters.
  */
 export function splitRoutes(frontend: FrontendSettings, config: BalancerConfig) {
   const { routes } = frontend
@@ -56,7 +64,9 @@ export function splitRoutes(frontend: FrontendSettings, config: BalancerConfig) 
   return { before: routes.slice(0, start), mapped: routes.slice(start, end), after: routes.slice(end) }
 }
 
-/** Returns the template's data for the one route that stands for all routes in the map. */
+/**
+ * Returns the template data for the single route that stands in for all the routes in the domain map.
+ */
 export function mapRoute(config: BalancerConfig) {
   const pool = `var(txn.muster_site),map(${pathOf(config, 'domains.map')})`
   return {
@@ -68,7 +78,7 @@ export function mapRoute(config: BalancerConfig) {
   }
 }
 
-/** Returns the ACL tests for the names whose challenges HAProxy answers. */
+/** Returns the ACL tests that match the domains whose ACME challenges HAProxy responds to. */
 export function challengeTests(config: BalancerConfig): string[] {
   const hosts = orderedHostsOf(config)
   if (hosts.length === 0) return []
@@ -86,8 +96,8 @@ export function redirectTests(frontend: FrontendSettings, config: BalancerConfig
 }
 
 /**
- * Returns a file for `haproxy -c` without the ordered certificates. Muster has checked them, and HAProxy
- * needs 3 ms to load each one.
+ * Removes the list of ACME certificates from a configuration, to speed up `haproxy -c`. Muster has
+ * already validated these certificates, and HAProxy needs 3 ms to load each one.
  */
 export function withoutOrderedCertificates(text: string): string {
   return text.replace(/ crt-list (\S+)/g, (option, path) => (ORDERED_LIST.test(path) ? '' : option))

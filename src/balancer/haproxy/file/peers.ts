@@ -1,26 +1,30 @@
 /**
- * The section `peers` of HAProxy's file. It names no other balancer, and opens no port. It has numbered
- * links instead, and the agent connects each link with a balancer (docs/decisions/0032).
+ * Generates the `peers` section of HAProxy's configuration. The section doesn't name other load
+ * balancers or open a port. Instead, it has numbered links, and the agent connects each link to another
+ * load balancer (docs/decisions/0032).
  */
 import { type BalancerConfig, socketPaths } from '../config/config.ts'
 import type { Structure } from './config-structure.ts'
 
 /**
- * The name of the section, and of the local peer. At a reload, the old worker sends its stick tables to
- * the new worker through the local peer.
+ * The name of both the `peers` section and the local peer. During a reload, the old worker sends its
+ * stick tables to the new worker through the local peer.
  */
 export const PEERS = 'muster'
-/** The maximum number of other balancers with which a balancer shares its stick tables. */
+/** The maximum number of other load balancers with which a load balancer can share its stick tables. */
 export const LINKS_MAX = 15
 
-/** @param number 1 to `LINKS_MAX` */
+/**
+ * Returns the peer name of a link, such as `link1`.
+ * @param number from 1 to `LINKS_MAX`
+ */
 export function linkName(number: number): string {
   return `link${number}`
 }
 
 /**
- * Returns the lines of the section `peers`. HAProxy needs an address for each peer, so the links get the
- * dummy address `/dev/null`, on which nobody can listen.
+ * Returns the lines of the `peers` section. HAProxy needs an address for each peer, so the links get
+ * the dummy address `/dev/null`, on which nothing can listen.
  */
 export function peersLines(config: BalancerConfig): string[] {
   const owner = config.workerUser === undefined ? '' : ' user haproxy'
@@ -33,7 +37,7 @@ export function peersLines(config: BalancerConfig): string[] {
   ]
 }
 
-/** Tells whether the file has `peersLines`, and a table that uses them. */
+/** Returns true if the configuration contains `peersLines`, and a stick table that uses those peers. */
 export function hasSharedTables(structure: Structure): boolean {
   const section = structure.find(({ title }) => title === `peers ${PEERS}`)
   if (section?.lines.some(line => line.startsWith(`server ${linkName(1)} `)) !== true) return false

@@ -1,9 +1,11 @@
 /**
- * The lines for the protections of one pool, and for its maintenance page (docs/decisions/0065).
+ * Generates the configuration lines for a pool's protections and its maintenance page
+ * (docs/decisions/0065).
  *
- * They are in the pool's backends, so they hold for each route to the pool, and cost other pools nothing. The
- * frontend answers ACME's challenges before. Health checks and `ownRequestLines` pass no rule of a backend.
- * Each refusal is a `deny`, so that HAProxy counts it apart from the responses of servers.
+ * The lines go into the pool's backends, so they apply to every route to the pool and cost other pools
+ * nothing. ACME challenges are unaffected because the frontend responds to them first, and health
+ * checks and `ownRequestLines` bypass the backends' rules. Every rejection uses `deny`, so that HAProxy
+ * counts it separately from the servers' responses.
  */
 import { createHash } from 'node:crypto'
 import { hostOf, parseDuration, PLAIN } from '../../../base/tools/index.ts'
@@ -20,10 +22,16 @@ import type { PoolSettings } from '../config/schema.ts'
 import { nameIn, type Structure } from './config-structure.ts'
 import { BODY_LENGTH } from './visitors.ts'
 
-/** Maps each pool in maintenance to the message for its visitors, if the operator has given one. */
+/**
+ * Maps each pool in maintenance mode to the message that its users see, or to undefined if the operator
+ * didn't give one.
+ */
 export type MaintenancePages = ReadonlyMap<string, string | undefined>
 
-/** Returns the lines for both backends of a pool. They belong after `roomLines`, and before all other rules. */
+/**
+ * Returns the protection lines for both backends of a pool. They must come after `roomLines`, and
+ * before all other rules.
+ */
 export function protectionLines(name: string, pool: PoolSettings, config: BalancerConfig): string[] {
   if (pool.mode === 'tcp') return []
   const needsScheme = pool.basic_auth !== null || pool.hsts !== null
@@ -43,8 +51,9 @@ export function protectionLines(name: string, pool: PoolSettings, config: Balanc
 }
 
 /**
- * Returns the ACL tests for other spellings of a path, such as `//admin`, `/%61dmin`, `/ADMIN`, `/admin;x`, `/admin.json`,
- * `/index.php/admin` and `//x/admin`. The pool for the other paths may have the same pages, and no protection.
+ * Returns ACL tests that match alternative spellings of a path, such as `//admin`, `/%61dmin`,
+ * `/ADMIN`, `/admin;x`, `/admin.json`, `/index.php/admin` and `//x/admin`. Without them, such a request
+ * would go to the pool for the remaining paths, which may serve the same pages without protection.
  */
 export function spellingTests(path: string): string[] {
   return [FRONT_SCRIPT, AUTHORITY].map(start => spellingTest(start, path))
@@ -60,7 +69,10 @@ export function rateTableLines({ pools }: BalancerConfig): string[] {
   })
 }
 
-/** Tells whether each backend of the pool has `protectionLines`. A user's template may lack them. */
+/**
+ * Returns true if every backend of the pool contains `protectionLines`. A custom template may lack
+ * them.
+ */
 export function hasProtectionLines(structure: Structure, pool: string): boolean {
   const backends = structure.filter(
     ({ title }) => /^(?:backend|listen) /.test(title) && poolOf(nameIn(title)) === pool,
@@ -69,7 +81,10 @@ export function hasProtectionLines(structure: Structure, pool: string): boolean 
   return backends.length > 0 && backends.every(({ lines }) => lines.some(isOwn))
 }
 
-/** Returns the map that `maintenanceLines` read. A message is in Base64, which is safe in a command of HAProxy's socket. */
+/**
+ * Returns the contents of the map file that `maintenanceLines` reads. Messages are Base64-encoded, so
+ * that they are safe to use in a runtime command.
+ */
 export function maintenanceMap(pages: MaintenancePages, { pools }: BalancerConfig): string {
   const lines = [...pages].flatMap(([name, message]) => {
     if (!Object.hasOwn(pools, name)) return []
@@ -79,22 +94,34 @@ export function maintenanceMap(pages: MaintenancePages, { pools }: BalancerConfi
   return lines.join('')
 }
 
-/** `forwardedLines` leave `X-Forwarded-Proto` only if a trusted proxy has sent it. */
+/**
+ * An ACL that matches requests made over HTTPS. It can rely on `X-Forwarded-Proto`, because
+ * `forwardedLines` only keeps a value that a trusted proxy sent.
+ */
 const HTTPS_ACL = ['acl muster.https ssl_fc', 'acl muster.https req.hdr(x-forwarded-proto) -i https']
 
-/** If HAProxy answers while a client still sends, it resets the stream, and the client may lose the response. */
+/**
+ * Waits for a small request body before a rule can reject the request. If HAProxy responds while the
+ * client is still sending, it resets the stream, and the client may lose the response.
+ */
 const READ_FORM = `http-request wait-for-body time 60s if { ${BODY_LENGTH} 1:${RETRYABLE_BYTES_MAX} }`
 
-/** HAProxy leaves a response alone if it is compressed already, or has `Cache-Control: no-transform`. */
+/**
+ * The lines that enable gzip. HAProxy doesn't compress a response that is already compressed or has
+ * `Cache-Control: no-transform`.
+ */
 const COMPRESSION = [
   'compression algo gzip',
   'compression type text/html text/css text/plain text/xml text/csv text/javascript application/javascript application/json application/xml application/rss+xml application/atom+xml application/wasm image/svg+xml',
 ]
 
 const FRONT_SCRIPT = String.raw`([/\\]+index[.]php)?`
-/** A parser of URLs reads this beginning of a path as a host. */
+/** Matches a path prefix such as `//x`, which a URL parser reads as a host name. */
 const AUTHORITY = String.raw`[/\\]{2,}[^/\\]+`
-/** The formats of a page. `/admin.css` and `/admin.js` are files of the other pool. */
+/**
+ * Matches the optional file extension of a page. Assets such as `/admin.css` and `/admin.js` don't
+ * match, so they aren't routed to the protected pool.
+ */
 const FORMAT = '([.](html?|php|json|xml|csv))?'
 
 function spellingTest(start: string, path: string): string {
@@ -106,7 +133,10 @@ function spellingTest(start: string, path: string): string {
   return `path,url_dec -i -m reg '^${start}${segments}${end}'`
 }
 
-/** `//admin/login` comes to the pool of `/login`. Its server may read `/admin/login`, which has other protections. */
+/**
+ * Returns the lines that reject ambiguous paths. For example, `//admin/login` is routed to the pool for
+ * `/login`, but the server may interpret it as `/admin/login`, which has different protections.
+ */
 function twoMeaningsLines(name: string, { frontends }: BalancerConfig): string[] {
   const routes = Object.values(frontends).flatMap(frontend => frontend.routes)
   const paths = new Set(routes.flatMap(({ pool, path }) => (pool === name && path ? path : [])))
@@ -119,18 +149,22 @@ function deny(status: number, text: string, headers = ''): string {
 
 function hstsLines({ hsts }: PoolSettings): string[] {
   if (hsts === null) return []
-  const ms = parseDuration(hsts) ?? Number.parseInt(hsts, 10) * 86_400_000 // Go's durations have no days
+  // `parseDuration` uses Go's format, which has no unit for days.
+  const ms = parseDuration(hsts) ?? Number.parseInt(hsts, 10) * 86_400_000
   return [
     'http-request set-var(txn.muster_https) int(1) if muster.https',
     `http-after-response set-header Strict-Transport-Security max-age=${ms / 1_000} if { var(txn.muster_https) -m found }`,
   ]
 }
 
-/** The frontend does not redirect these names to HTTPS, so that one redirect is enough. */
+/**
+ * Returns the lines that redirect the `redirect_from` domains to the pool's first domain. The frontend
+ * doesn't redirect these domains to HTTPS first, so a single redirect is enough.
+ */
 function redirectLines({ redirect_from: names, domains }: PoolSettings, config: BalancerConfig) {
   const [target] = domains ?? []
   if (!names?.length || target === undefined) return []
-  // Without a certificate, the visitor keeps his scheme and his port.
+  // If the target domain has no certificate, the redirect keeps the client's scheme and port.
   const origin = target.startsWith(PLAIN)
     ? `"//${hostOf(target)}%[req.hdr(host),regsub('^[^:]*','')]"`
     : httpsOrigin(hostOf(target), config)
@@ -154,10 +188,12 @@ function allowListLines({ ip_allow_list: networks }: PoolSettings): string[] {
 }
 
 /**
- * Only requests that pass are counted, so a busy visitor still gets the average.
+ * Returns the lines for `rate_limit`. Only requests that are let through are counted, so a client that
+ * exceeds the limit still gets the average rate.
  *
- * HAProxy has only three stick counters, and silently ignores a rule for one that is taken. `src_inc_gpc0` needs
- * none, but counts only by `src`. So `src` is the visitor's /64 network for a moment.
+ * HAProxy has only three stick counters, and silently ignores a rule that uses one that is already
+ * taken. `src_inc_gpc0` doesn't need a counter, but it can only count by `src`, so `src` is temporarily
+ * set to the client's /64 network.
  */
 function rateLines(name: string, { rate_limit: limit }: PoolSettings): string[] {
   if (limit === null) return []
@@ -173,8 +209,10 @@ function rateLines(name: string, { rate_limit: limit }: PoolSettings): string[] 
 }
 
 /**
- * The hash is a fast one, because with bcrypt one visitor could use up the CPU of all pools. So it is a secret,
- * too, and `hideSecrets` knows its line. Only the first `Authorization` counts, so a request is one guess.
+ * Returns the lines for `basic_auth`. Passwords use a fast hash, because with bcrypt a single client
+ * could use up the CPU that all pools share. The hash must therefore be kept secret too, and
+ * `hideSecrets` recognizes its line. Only the first `Authorization` header is checked, so each request
+ * allows only one guess.
  */
 function passwordLines(name: string, { basic_auth: users }: PoolSettings, config: BalancerConfig) {
   if (users === null) return []
@@ -196,7 +234,10 @@ const SET_MAINTENANCE = 'http-request set-var(txn.muster_maintenance)'
 const IS_IN_MAINTENANCE = '{ var(txn.muster_maintenance) -m found }'
 const NO_MESSAGE = '-'
 
-/** By the header `Muster-Maintenance`, `muster deploy` and monitors tell this 503 from a failure. */
+/**
+ * Returns the lines that serve the maintenance page. The `Muster-Maintenance` header lets
+ * `muster deploy` and monitoring tools distinguish this 503 from a failure.
+ */
 function maintenanceLines(name: string, { error_page }: PoolSettings, config: BalancerConfig) {
   const respond = (body: string) =>
     `http-request deny status 503 content-type "text/html; charset=utf-8" ${body} hdr Retry-After 60 hdr Cache-Control no-store hdr Muster-Maintenance on`
@@ -216,9 +257,10 @@ function maintenanceLines(name: string, { error_page }: PoolSettings, config: Ba
 }
 
 /**
- * HAProxy cannot count a body while it passes it on. So a request without a length must fit into the buffer. In
- * HTTP/2, each request can have such a body, also a GET. Only `has_eom` tells that the body is complete. A buffer
- * with room does not, because rules may have deleted large headers.
+ * Returns the lines for `max_request_body`. HAProxy can't measure a body while it forwards it, so a
+ * request without `Content-Length` has to fit into the buffer. In HTTP/2, any request can have such a
+ * body, even a GET. Only `has_eom` shows that the body is complete. Free space in the buffer doesn't,
+ * because rules may have deleted large headers.
  */
 function bodyLines({ max_request_body: bytesMax }: PoolSettings): string[] {
   if (bytesMax === null) return []

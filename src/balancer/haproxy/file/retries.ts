@@ -3,8 +3,9 @@ import { type BalancerConfig, chrootOf, OWN_REQUESTS, workerSocketDirectory } fr
 import { nameIn, type Section, type ServerLine, type Structure } from './config-structure.ts'
 
 /**
- * Something that the user's template lacks: a line without which requests are lost when a server crashes
- * or HAProxy is reloaded, or any use of some settings that the user has written (`unused`).
+ * Something that a custom template lacks. This is either a line without which requests are lost when a
+ * server crashes or HAProxy reloads, or (`unused`) any reference to certain settings that the user
+ * configured.
  */
 export interface MissingSetting {
   readonly setting:
@@ -28,17 +29,19 @@ const RETRY_ON = 'retry-on conn-failure empty-response'
  */
 const GOOD_RETRY_ON = /^retry-on .*\b(?:all-retryable-errors|empty-response)\b|lua\.muster_watch 0/
 
-/** A `frontend`, `backend` or `listen`, with the lines that it inherits from its `defaults`. */
+/**
+ * A `frontend`, `backend` or `listen` section, including the lines that it inherits from `defaults`.
+ */
 interface ProxySection extends Section {
   readonly isHttp: boolean
 }
 
 /**
- * Finds the settings that HAProxy's file lacks to survive a server's crash without failed requests. In
- * mode tcp, only `check` is needed, because HAProxy cannot retry requests there.
+ * Finds the settings that HAProxy's configuration is missing in order to survive a server crash without
+ * failed requests. In TCP mode only `check` is needed, because HAProxy can't retry requests there.
  *
- * In a test, one of four servers was killed at 1,000 requests a second. Without the settings, 522 of
- * 14,000 requests failed. With them, none failed. A drain loses no requests in either case.
+ * In a test, one of four servers was killed at 1,000 requests per second. Without these settings 522 of
+ * 14,000 requests failed, and with them none did. A drain loses no requests either way.
  */
 export function missingSettings(
   structure: Structure,
@@ -59,7 +62,10 @@ export function missingSettings(
     : missing
 }
 
-/** Each report asks. With 50 pools, the search took a third of a busy agent's time. */
+/**
+ * Scans a configuration for missing settings and unchecked servers. The result is memoized because
+ * every report needs it, and with 50 pools the scan took a third of a busy agent's time.
+ */
 const searchFile = memoize((structure: Structure) => {
   const proxies = proxiesOf(structure).filter(({ title }) => nameIn(title) !== OWN_REQUESTS)
   const backends = proxies.filter(({ servers }) => servers.length > 0)
@@ -75,8 +81,8 @@ const searchFile = memoize((structure: Structure) => {
 })
 
 /**
- * Finds a `chroot` or `user` in `global` with which HAProxy's workers cannot open the request queue's
- * socket.
+ * Finds a `chroot` or `user` setting in the `global` section that would keep HAProxy's workers from
+ * opening the request queue's socket.
  */
 function missingForQueue(structure: Structure, chroot: string): MissingSetting[] {
   const lines = structure.find(({ title }) => title === 'global')?.lines ?? []
@@ -92,14 +98,14 @@ function missingForQueue(structure: Structure, chroot: string): MissingSetting[]
 
 const EXPECT = 'tcp-check expect '
 
-/** Returns the response that a pool's `tcp-check` expects. Undefined if any response is good. */
+/** Returns the response that a pool's `tcp-check` expects, or undefined if it accepts any response. */
 export function expectedResponse(structure: Structure, pool: string): string | undefined {
   const proxies = proxiesOf(structure).filter(({ title }) => !title.startsWith('frontend'))
   const lines = proxies.find(({ title }) => nameIn(title) === pool)?.lines
   return lines?.findLast(line => line.startsWith(EXPECT))?.slice(EXPECT.length)
 }
 
-/** Tells whether a backend has HAProxy's statistics page, and no server. */
+/** Returns true if a backend serves HAProxy's statistics page and has no servers. */
 export function isStatisticsPage(structure: Structure, backend: string): boolean {
   return structure.some(
     ({ title, lines, servers }) =>
@@ -110,17 +116,20 @@ export function isStatisticsPage(structure: Structure, backend: string): boolean
   )
 }
 
-/** Tells whether HAProxy writes any log to its standard output, where the agent reads it. */
+/** Returns true if HAProxy writes any log to its standard output, where the agent reads it. */
 export function logsToStdout(structure: Structure): boolean {
   return structure.some(({ lines }) => lines.some(line => line.startsWith('log stdout ')))
 }
 
-/** Tells whether requests wait at the agent's socket `path` (the request queue) while no server is up. */
+/**
+ * Returns true if the configuration sends requests to the request queue's socket at `path` while no
+ * server is up.
+ */
 export function usesQueue(structure: Structure, path: string): boolean {
   return namedServersOf(structure).some(({ rest }) => rest.includes(path))
 }
 
-/** The servers with a host name or a socket in place of an IP address. */
+/** Lists the servers that have a host name or a socket path instead of an IP address. */
 const namedServersOf = memoize((structure: Structure) =>
   structure.flatMap(({ servers, conditionalServers }) =>
     [...servers, ...conditionalServers].filter(({ ip }) => ip === undefined),
@@ -140,16 +149,16 @@ const proxiesOf = memoize((structure: Structure): readonly ProxySection[] => {
 })
 
 /**
- * Tells whether a server runs on this host. Such a server may be down on purpose, as certbot is between
- * two renewals.
+ * Returns true if a server runs on this host. Such a server may be down on purpose, as certbot is
+ * between renewals.
  */
 function isOnThisHost({ ip, ipWithoutPort, rest }: ServerLine): boolean {
   return /^(?:127\.|::1$|localhost\b(?![.-])|unix@|abns@|\/)/.test(ip ?? ipWithoutPort ?? rest)
 }
 
 /**
- * Tells whether a check is missing by mistake. A `backup` server needs no check, because it is a
- * last resort, and `track` uses the check of another server.
+ * Returns true if a server seems to lack a health check by mistake. A `backup` server doesn't need a
+ * check because it is a last resort, and a server with `track` uses another server's check.
  */
 function lacksCheck({ checked, track, rest, disabled, backup }: ServerLine): boolean {
   return !checked && !disabled && !backup && track === undefined && !/(?:^| )no-check(?: |$)/.test(rest)

@@ -27,7 +27,7 @@ interface Asked {
   readonly headers?: Record<string, string>
 }
 
-/** One request on a connection of its own. */
+/** Sends one request on a new connection. */
 function ask(
   port: number,
   { host = SITE, path = '/', method = 'GET', headers = {} }: Asked = {},
@@ -59,7 +59,9 @@ function responseTo(
   })
 }
 
-/** A balancer with these frontends and pools, and one server per entry. */
+/**
+ * Starts a load balancer with these frontends and pools, and waits until all of the servers are ready.
+ */
 async function site(o: {
   readonly frontends: Record<string, FrontendSettings>
   readonly pools: Record<string, PoolSettings>
@@ -174,7 +176,8 @@ test("in a queue that never gets empty, a visitor's later requests do not overta
     }
   }
   await Promise.all(Array.from({ length: 12 }, visit))
-  expect(Math.max(...overtaken)).toBeLessThan(150) // at most 100 fit into the delay of 2 s
+  // At 20 ms each, at most 100 requests fit into the delay of 2 s.
+  expect(Math.max(...overtaken)).toBeLessThan(150)
 })
 
 function certificateFor(name: string): string {
@@ -340,7 +343,8 @@ test('with server_tls, only servers with a certificate of a trusted CA get reque
     pools: poolsOf({ a: poolOf(own), b: poolOf(foreign) }),
     servers: [server('a')],
   })
-  // The second server is ready for a moment at most, because its first check fails.
+  // Don't wait for the second server to be ready, because it fails its first health check and so is
+  // ready for a moment at most.
   balancer.setServers([server('a'), server('b')])
   await until(
     () => balancer.status().pools[1]?.servers.some(({ state }) => state !== 'entering') === true,
@@ -361,7 +365,8 @@ test('two balancers give a server the same cookie, even if it is in different sl
     })
     const balancer = await start()
     for (const [at] of order.entries()) {
-      balancer.setServers(order.slice(0, at + 1)) // one after the other: the first comes into the first slot
+      // Add the servers one at a time, so that they fill the slots in this order.
+      balancer.setServers(order.slice(0, at + 1))
       await untilReady(balancer, at + 1)
     }
     const cookies = new Map<string, string>()
@@ -384,7 +389,7 @@ test('two balancers give a server the same cookie, even if it is in different sl
   }
 })
 
-/** How many users the worker in charge has in the table of pool `web`. */
+/** Returns the number of entries in the current worker's stick table for the pool `web`. */
 async function remembered(runDir: string): Promise<number> {
   const session = await openRuntimeSession(join(runDir, 'haproxy.sock'), {
     timeoutMs: 2_000,
@@ -413,13 +418,15 @@ test('clients with the same header stay on their server through joins and a relo
   expect(balancer.status().reloads).toBe(0)
   const again = await Promise.all(users.map(async user => (await placeOf(user, 'POST')).body))
   expect(again).toEqual(before)
-  await new Promise(resolve => setTimeout(resolve, 5_500)) // within 5 s of its start a worker has nothing to hand on
+  // During its first 5 s, a worker doesn't pass its stick table on to the next worker.
+  await new Promise(resolve => setTimeout(resolve, 5_500))
   await balancer.apply(
     { ...config, pools: poolsOf({ web: { ...web, timeouts: { queue: '4s' } } }) },
     { actor: 'test', causes: [] },
   )
   await until(() => balancer.status().reloads === 1)
-  await until(async () => (await remembered(config.runDir)) === users.length) // the worker before has handed them on
+  // Wait until the old worker has passed on its entries.
+  await until(async () => (await remembered(config.runDir)) === users.length)
   const after = await Promise.all(users.map(async user => (await placeOf(user)).body))
   expect(after).toEqual(before)
 })

@@ -13,7 +13,8 @@ export function structuralDifferences(running: Structure, wanted: Structure): st
   for (const title of before.keys()) if (!after.has(title)) reasons.push(`${title}: removed`)
   const hasSameSections = before.size === after.size && reasons.length === 0
   if (hasSameSections && [...before.keys()].join('\n') !== [...after.keys()].join('\n'))
-    reasons.push('order of sections changed') // `defaults` apply to the sections below them
+    // Order matters, because `defaults` applies to the sections below it.
+    reasons.push('order of sections changed')
   for (const [title, now] of after) {
     const old = before.get(title)
     if (old === undefined) reasons.push(`${title}: new`)
@@ -24,7 +25,7 @@ export function structuralDifferences(running: Structure, wanted: Structure): st
 }
 
 function lineDifferences(title: string, old: Section, now: Section): string[] {
-  // A command can change the key of dynamic cookies, but cannot add or remove it.
+  // A runtime command can change the dynamic cookie key, but can't add or remove it.
   const haveKeys = old.cookieKey !== undefined && now.cookieKey !== undefined
   const before = haveKeys ? withoutKeyValue(old) : old.lines
   const after = haveKeys ? withoutKeyValue(now) : now.lines
@@ -58,7 +59,7 @@ function serverDifferences(title: string, old: Section, now: Section): string[] 
   if (changed !== undefined) reasons.push(`${title}: settings of server ${changed.name} changed`)
   const hasSameServers = added.length + removed.length === 0
   if (hasSameServers && now.servers.some((line, i) => line.name !== old.servers[i]?.name))
-    reasons.push(`${title}: order of servers changed`) // some `balance` algorithms depend on it
+    reasons.push(`${title}: order of servers changed`) // some `balance` algorithms depend on the order
   return reasons
 }
 
@@ -68,8 +69,8 @@ function nameServers(lines: readonly ServerLine[]): string {
 }
 
 /**
- * Tells whether two versions of a server line differ in a way that needs a reload. Runtime commands can
- * change an IP address or a `maxconn`, but cannot add or remove it.
+ * Returns true if two versions of a server line differ in a way that needs a reload. Runtime commands
+ * can change an IP address or a `maxconn`, but can't add or remove one.
  */
 function needsReload(a: ServerLine, b: ServerLine): boolean {
   const isSet = (value: string | number | undefined) => value !== undefined
@@ -79,7 +80,9 @@ function needsReload(a: ServerLine, b: ServerLine): boolean {
 /** Lines with these keywords can have many settings: `default-server fall 3 rise 2`. */
 const SETTING_LISTS = new Set(['default-server', 'stick-table'])
 
-/** Names the changed lines, for example `timeout server` and `default-server fall 3 → 2`. */
+/**
+ * Describes the changed lines briefly, for example as `timeout server` or `default-server fall 3 → 2`.
+ */
 function changedNames(removed: readonly string[], added: readonly string[]): string[] {
   const unmatched = [...removed]
   const names = added.map(line => {
@@ -94,18 +97,24 @@ function changedNames(removed: readonly string[], added: readonly string[]): str
   return [...new Set([...names, ...unmatched.map(nameOf)])]
 }
 
-/** Returns for example `timeout server`, or `default-server` for a line with several settings. */
+/**
+ * Returns a short name for a line, such as `timeout server`, or just `default-server` for a line with
+ * several settings.
+ */
 function nameOf(line: string): string {
   const hasSeveralSettings = SETTING_LISTS.has(keywordOf(line)) && wordsOf(line).length > 3
   return hasSeveralSettings ? keywordOf(line) : firstTwoWords(line)
 }
 
-/** Returns `default-server fall 3 → 2` if only values have changed, else `default-server`. */
+/**
+ * Describes how a line changed. The result looks like `default-server fall 3 → 2` if only values
+ * changed, and is just the keyword otherwise.
+ */
 function changeOf(before: string, after: string): string {
   const old = wordsOf(before)
   const now = wordsOf(after)
-  const positions = now.flatMap((word, i) => (word === old[i] ? [] : [i])) // of changed words
-  // A changed word is a value if its neighbours have not changed.
+  const positions = now.flatMap((word, i) => (word === old[i] ? [] : [i])) // the indexes of the changed words
+  // A changed word is taken to be a value if the words on both sides of it are unchanged.
   const areValues = positions.every(
     i => i > 1 && now[i - 1] === old[i - 1] && now[i + 1] === old[i + 1],
   )

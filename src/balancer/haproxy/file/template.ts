@@ -6,27 +6,37 @@ import type { PoolSettings } from '../config/schema.ts'
 import { bindStatus, parseStructure } from './config-structure.ts'
 import { type TemplateData, templateData } from './data.ts'
 
-/** Renders HAProxy's file from a compiled template. @throws TemplateError if Handlebars fails */
+/**
+ * Renders HAProxy's configuration file from a compiled template.
+ * @throws TemplateError if Handlebars fails
+ */
 export interface Render {
   (data: TemplateData): string
-  /** True if the template has only numbered server lines (slots) for members. */
+  /** True if the template lists the members' servers only as slots (numbered server lines). */
   readonly usesSlots?: boolean
   /** True if the template has no loop over members or their servers, such as `{{#each slots}}`. */
   readonly hasNoPlaceForMembers?: boolean
-  /** The settings that the user has written and the template ignores, such as `balancer.pools.web.sticky`. */
+  /**
+   * The settings that the user configured but the template ignores, such as
+   * `balancer.pools.web.sticky`.
+   */
   readonly unusedSettings?: readonly string[]
-  /** Finds the line of a server such as `web/app-1`. @returns for example `haproxy.cfg.hbs:12` */
+  /**
+   * Finds the template line that declares a server such as `web/app-1`.
+   * @returns a location such as `haproxy.cfg.hbs:12`
+   */
   readonly placeOf?: (server: string) => string
 }
 
 /**
- * Compiles a Handlebars template. Handlebars is loaded only here, so that an agent without a
- * balancer does not need it.
- * @param source may begin with a byte order mark, which is removed because HAProxy refuses it
- * @param path for error messages
- * @param config the template can also use the values in `config.data`
- * @param isBuiltIn true if the text of a pool or frontend depends on no other pool's servers
- * @throws TemplateError with file and line, if the template is invalid or uses an unknown name
+ * Compiles a Handlebars template. Handlebars is imported on demand, so that an agent that isn't a load
+ * balancer never loads it.
+ * @param source the template's text. A leading byte order mark is removed, because HAProxy rejects it.
+ * @param path the template's path, for error messages
+ * @param config determines which names the template may use, including those in `config.data`
+ * @param isBuiltIn true for a built-in template. Its rendered pools and frontends can be cached,
+ *   because they don't depend on other pools' servers.
+ * @throws TemplateError with the file and line, if the template is invalid or uses an unknown name
  */
 export async function compileTemplate(
   source: string,
@@ -38,7 +48,7 @@ export async function compileTemplate(
   checkBlock(tree, [namesIn(exampleData(config))], path)
   const render = (data: TemplateData) => {
     const rendered = callHandlebars(path, () => template(data))
-    // HAProxy refuses a last line without a line end.
+    // HAProxy rejects a file whose last line doesn't end with a newline.
     return rendered.endsWith('\n') ? rendered : `${rendered}\n`
   }
   const usesSlots = hasBlockOver(tree, ['slots']) && !hasBlockOver(tree, ['servers', 'addresses'])
@@ -48,8 +58,8 @@ export async function compileTemplate(
 }
 
 /**
- * Returns `path:line` of a server's line in a template. Returns only the path if no line has the server
- * literally, for example because a helper generates it.
+ * Returns the location of a server's line in a template, as `path:line`. Returns only the path if the
+ * server doesn't appear literally, for example because a helper generates it.
  */
 function placeIn(source: string, path: string, server: string): string {
   let backend = ''
@@ -68,8 +78,8 @@ interface ParsedTemplate {
 }
 
 /**
- * The template that was parsed last. Each `muster why`, `plan` and `apply` loads the template again, and Handlebars needs
- * 30 to 60 ms for a built-in one.
+ * Caches the most recently parsed template. Every `muster why`, `plan` and `apply` reloads the
+ * template, and Handlebars needs 30 to 60 ms to parse a built-in one.
  */
 let lastParsed: ParsedTemplate | undefined
 
@@ -78,7 +88,8 @@ async function parseTemplate(text: string, path: string, isBuiltIn: boolean): Pr
   const handlebars = (await import('handlebars')).default.create()
   if (isBuiltIn) reuseUnchangedItems(handlebars)
   refuseGoTemplate(text, path)
-  // Not `parse`, which removes white space: `compile` does that. It changes the tree, so it gets a copy.
+  // Avoid `parse`, because it strips whitespace, which `compile` does itself. `compile` modifies the
+  // tree, so it gets a copy.
   const tree = callHandlebars(path, () => handlebars.parseWithoutProcessing(text))
   const options = { noEscape: true, knownHelpersOnly: true }
   const template = handlebars.compile<TemplateData>(structuredClone(tree), options)
@@ -87,8 +98,8 @@ async function parseTemplate(text: string, path: string, isBuiltIn: boolean): Pr
 }
 
 /**
- * Makes each outermost `{{#each}}` remember its text for each object. With 50 pools, a change of one
- * server then renders one pool, and not all of them.
+ * Makes each outermost `{{#each}}` cache the text that it rendered for each object. With 50 pools, a
+ * change to one server then rerenders one pool instead of all 50.
  */
 function reuseUnchangedItems(handlebars: typeof Handlebars): void {
   const each = handlebars.helpers['each'] as (list: unknown, options: object) => string
@@ -105,12 +116,15 @@ function reuseUnchangedItems(handlebars: typeof Handlebars): void {
   })
 }
 
-/** Text that only templates of consul-template have, such as `{{range service "web"}}`. */
+/**
+ * Matches syntax that only Go templates such as consul-template's use, for example
+ * `{{range service "web"}}`.
+ */
 const GO_SYNTAX = /\{\{-?\s*(?:range\s|end\s*-?\}\}|\.[A-Z])/
 
 /**
- * Throws a clear `TemplateError` if the text is a Go template, as for consul-template. The error of
- * Handlebars would only list the tokens that it expects.
+ * Throws a helpful `TemplateError` if the text is a Go template, as used by consul-template.
+ * Handlebars' own error would only list the tokens that it expected.
  */
 function refuseGoTemplate(text: string, path: string): void {
   const found = GO_SYNTAX.exec(text)
@@ -132,7 +146,7 @@ function callHandlebars<T>(path: string, call: () => T): T {
 
 function hasBlockOver(node: Node | undefined, lists: readonly string[]): boolean {
   if (node === undefined) return false
-  // The name in `{{#each ../slots}}` or `{{#slots}}` is `slots`.
+  // Take the last part of each path, so that both `{{#each ../slots}}` and `{{#slots}}` yield `slots`.
   const names = [...(node.params ?? []), node.path].map(part => part?.parts?.at(-1) ?? '')
   if (node.type === 'BlockStatement' && names.some(name => lists.includes(name))) return true
   const inner = [...(node.body ?? []), node.program, node.inverse]
@@ -140,9 +154,9 @@ function hasBlockOver(node: Node | undefined, lists: readonly string[]): boolean
 }
 
 /**
- * Makes a template throw a TemplateError if the rendered file has no `bind` line, or if its `.if`
- * conditions could skip them all. HAProxy accepts such a file, although clients may be unable to
- * connect.
+ * Wraps a render function so that it throws a TemplateError if the rendered file has no `bind` line, or
+ * if `.if` conditions could skip all of them. HAProxy accepts such a file, even though clients may be
+ * unable to connect.
  */
 export function requireBindLine(render: Render, path: string): Render {
   const checkedRender = (data: TemplateData) => {
@@ -152,7 +166,7 @@ export function requireBindLine(render: Render, path: string): Render {
     if (status === 'always') return text
     throw new TemplateError(`${path}: ${NO_BIND_LINE[status]}, so no client could connect`)
   }
-  return Object.assign(checkedRender, render) // copies only the properties
+  return Object.assign(checkedRender, render) // keeps the properties of `render`, such as `usesSlots`
 }
 
 const NO_BIND_LINE = {
@@ -179,8 +193,8 @@ interface Node {
 }
 
 /**
- * The names that a template may use inside a value. `none`: the value is a text or a number, so it has
- * no names. `any`: every name is accepted.
+ * The property names that a template may access on a value. `none` means that the value is a string or
+ * a number and has no properties, and `any` means that every name is accepted.
  */
 type Names = NameTree | 'none' | 'any'
 
@@ -188,12 +202,15 @@ interface NameTree {
   readonly [name: string]: Names
 }
 
-/** Under this key, a `NameTree` has the fields that a template can use inside `{{#each}}`. */
+/**
+ * The key under which a list's `NameTree` stores the names of its items, which a template can use
+ * inside `{{#each}}`.
+ */
 const ITEM = '[]'
 
 /**
- * Returns data with every name that a template can use. Each pool has one server.
- * @param slotOf chooses the number of that server's slot
+ * Returns sample data that contains every name a template can use. Each pool has one server.
+ * @param slotOf chooses the slot number for that server
  */
 export function exampleData(
   config: BalancerConfig,
@@ -228,14 +245,14 @@ function namesIn(value: unknown): Names {
 }
 
 /**
- * Returns the names of the settings, and accepts any key below each of them. Those keys cannot be
+ * Returns the names of the settings, and accepts any key nested inside them. Nested keys can't be
  * checked, because the same setting can be a map in one pool and null in another.
  */
 function settingsNames(settings: unknown): Names {
   return Object.fromEntries(Object.keys(settings ?? {}).map(name => [name, 'any']))
 }
 
-/** Merges the names of all items: a loop may use names that only some items have. */
+/** Merges the names of all items, because a loop may use names that only some items have. */
 function allNames(names: readonly Names[]): Names {
   if (names.length === 0 || names.includes('any')) return 'any'
   const maps = names.filter(inner => inner !== 'none')
@@ -245,7 +262,11 @@ function allNames(names: readonly Names[]): Names {
 const BLOCK_HELPERS = new Set(['each', 'if', 'unless', 'with'])
 const LOOP_VARIABLES = new Set(['index', 'key', 'first', 'last'])
 
-/** @param scopes the names at each nesting level, innermost last */
+/**
+ * Validates each statement in a block of a template, and throws a `TemplateError` for the first invalid
+ * one.
+ * @param scopes the available names at each nesting level, innermost last
+ */
 function checkBlock(block: Node | undefined, scopes: readonly Names[], path: string): void {
   for (const node of block?.body ?? []) checkStatement(node, scopes, path)
 }
@@ -255,7 +276,8 @@ function checkStatement(node: Node, scopes: readonly Names[], path: string): voi
   const name = node.path?.original ?? ''
   const [param, ...others] = node.params ?? []
   if (node.type === 'MustacheStatement') {
-    // Only helpers have parameters, and all available helpers begin a block.
+    // Only helpers take parameters, and all available helpers are block helpers, so parameters are an
+    // error here.
     if (param !== undefined || (node.hash?.pairs.length ?? 0) > 0)
       throw errorAt(node, path, `there is no helper ${name}`)
     if (node.path !== undefined) findNames(node.path, scopes, path)
@@ -265,7 +287,7 @@ function checkStatement(node: Node, scopes: readonly Names[], path: string): voi
     throw errorAt(node, path, 'partials and decorators are not available')
   if ((node.program?.blockParams ?? []).length > 0)
     throw errorAt(node, path, 'block parameters (as |…|) are not available')
-  const isHelper = BLOCK_HELPERS.has(name) // otherwise a name in the data, such as {{#pools}}
+  const isHelper = BLOCK_HELPERS.has(name) // otherwise it refers to the data, as in {{#pools}}
   if (node.path === undefined || (!isHelper && param !== undefined))
     throw errorAt(node, path, `there is no helper ${name}`)
   if (isHelper && (param === undefined || others.length > 0))
@@ -275,12 +297,15 @@ function checkStatement(node: Node, scopes: readonly Names[], path: string): voi
   const isLoop = name === 'each' || isList(names) // {{#pools}} is a loop, too
   const innerScopes = isCondition ? scopes : [...scopes, isLoop ? itemNames(names) : names]
   checkBlock(node.program, innerScopes, path)
-  checkBlock(node.inverse, scopes, path) // `{{else}}`
+  checkBlock(node.inverse, scopes, path) // the `{{else}}` branch
 }
 
-/** Returns the keys of the named value. @throws TemplateError if the data has no such value */
+/**
+ * Resolves a path expression, and returns the names that are available on its value.
+ * @throws TemplateError if the data has no such value
+ */
 function findNames(node: Node, scopes: readonly Names[], path: string): Names {
-  if (node.type !== 'PathExpression') return 'none' // a text or number in the template
+  if (node.type !== 'PathExpression') return 'none' // a string or number literal
   const parts = [...(node.parts ?? [])]
   let names = scopes[scopes.length - 1 - (node.depth ?? 0)]
   if (node.data === true) {

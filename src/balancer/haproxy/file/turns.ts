@@ -1,10 +1,10 @@
 /**
- * The lines of a backend that keep one visitor from taking all workers of an application, and one
- * application from taking all connections of HAProxy (docs/decisions/0064).
+ * Generates the backend lines that prevent one client from occupying all workers of an application, and
+ * one application from using all of HAProxy's connections (docs/decisions/0064).
  *
- * Muster seldom knows how many workers an application has. But a quick response shows that one was free. So
- * a visitor may have only a few requests without a response, counted from the last quick response to him or to a probe
- * (`apply/room.ts`).
+ * Muster rarely knows how many workers an application has, but a quick response shows that a worker was
+ * free. A client may therefore have only a few unanswered requests, and further requests wait for their
+ * turn. The count is reset by each quick response to that client or to a probe (`apply/room.ts`).
  */
 import {
   type BalancerConfig,
@@ -17,34 +17,53 @@ import type { PoolSettings } from '../config/schema.ts'
 import { NEARLY_FULL, VISITOR } from './visitors.ts'
 
 /**
- * The unanswered requests of one visitor, for each server, from which further ones wait. 8 uploads leave half of
- * a worker with 16 threads free. A browser sends at most 100 requests at once over HTTP/2.
+ * How many unanswered requests one client may have per server before its further requests have to wait.
+ * With `WAITED_FACTOR`, a client can have up to 8 uploads, which leaves half of a 16-thread worker
+ * free. The HTTP/2 limit is 100 because a browser sends at most that many requests at once.
  */
 export const UNANSWERED = { requests: 32, uploads: 6, http2Uploads: 100, afterFlood: 4 }
-/** A visitor with fewer open requests is no flood. */
+/** The minimum number of open requests at which a client can count as flooding a pool. */
 export const FLOOD_REQUESTS_MIN = 16
-/** The values of `gpt0` in `LIMITED_TABLE`: what the visitor has done. */
+/**
+ * The reasons for which a client can be limited: it blocked a server or flooded a pool. They are stored
+ * as `gpt0` in `LIMITED_TABLE`.
+ */
 export const OFFENCES = { blocked: 1, flooded: 2 } as const
-/** Requests that have waited may exceed `UNANSWERED` by this factor. So new requests cannot overtake them for ever. */
+/**
+ * Requests that have already waited may exceed `UNANSWERED` by this factor, so that new requests can't
+ * keep overtaking them.
+ */
 const WAITED_FACTOR = 1.25
-/** A response within this time has not waited long for a worker. */
+/**
+ * A response that arrives within this time counts as quick, because its request can't have waited long
+ * for a worker.
+ */
 export const QUICK_MS = 1_000
-/** A request that steps back counts as if it had come this much later. With a lower class, it would starve in a full queue. */
+/**
+ * A deprioritized request is queued as if it had arrived this much later. Giving it a lower priority
+ * class instead would starve it while the queue is full.
+ */
 const STEP_BACK_MS = 2_000
-/** In this time, one new request and one that waits pass anyway. So a share also grows while no agent runs. */
+/**
+ * Once per interval of this many seconds, one new request and one waiting request of a client are let
+ * through as probes, despite the limit. A quick response to them resets the client's count even if no
+ * agent is running.
+ */
 const PROBE_S = 2
 /**
- * The share of `maxconn` above which the requests of each pool are limited. One address can fill HAProxy only up to
- * `NEARLY_FULL`, so it cannot close a pool for the other visitors.
+ * The fraction of `maxconn` above which each pool's requests are limited. It is higher than
+ * `NEARLY_FULL`, the most that one IP address can use, so that a single client can't lock other clients
+ * out of a pool.
  */
 const POOLS_FULL = (NEARLY_FULL + 1) / 2
-/** How long a visitor who has blocked or flooded a server may have only few requests there. */
+/** How long a client stays limited to a few requests after it blocked or flooded a server. */
 export const LIMITED_MINUTES = 10
 
 /**
- * The sections with the stick tables. Their keys are `ADDRESS@POOL` and `ADDRESS@POOL@upload`. `gpc0` counts
- * requests, `gpc1` their responses, and `gpt0` the responses that are WebSockets or event streams. A cancelled request
- * has no response, so it goes on counting: the server may still work on it.
+ * The sections that declare the stick tables for the per-client limits. The keys are `ADDRESS@POOL` and
+ * `ADDRESS@POOL@upload`. `gpc0` counts requests, `gpc1` counts responses, and `gpt0` counts the
+ * responses that are WebSockets or event streams. A canceled request gets no response and therefore
+ * still counts as unanswered, which is intended because the server may still be working on it.
  */
 export const TURN_TABLE_LINES = [
   `backend ${TURNS_TABLE}`,
@@ -55,15 +74,21 @@ export const TURN_TABLE_LINES = [
   '    stick-table type ipv6 size 100k expire 1s store conn_cur',
 ]
 
-/** The access log shows this variable. So these refusals are told from those of `rate_limit` and of the user's lines. */
+/**
+ * The HAProxy variable that marks a request as refused by these limits. It appears in the access log,
+ * so that these refusals can be distinguished from those caused by `rate_limit` or by the user's own
+ * lines.
+ */
 const LIMITED = 'txn.muster_limited'
 const IF_LIMITED = `if { var(${LIMITED}) -m found }`
 
 /**
- * Returns the lines that leave room in HAProxy for others. They belong before all rules that wait.
- * - The limit for connections misses a visitor who uses HTTP/2 or a proxy. So his open requests are counted.
- *   That needs `track-sc0`, which another rule may have taken.
- * - Above `POOLS_FULL`, a backend may have at most as many requests as connections are still free.
+ * Returns the lines that prevent one client or one pool from using up HAProxy's capacity. They must
+ * come before any rule that makes a request wait.
+ * - The connection limit doesn't restrain a client that uses HTTP/2 or a proxy, so that client's open
+ *   requests are counted instead. This needs `track-sc0`, and is skipped if the user's own lines
+ *   already use that counter.
+ * - Above `POOLS_FULL`, a backend may have at most as many requests as HAProxy has free connections.
  */
 export function roomLines(pool: string, config: BalancerConfig, maxconn: number): string[] {
   const ownLines = Object.entries(config.extra.pools).flatMap(([name, lines]) =>
@@ -89,13 +114,15 @@ export function roomLines(pool: string, config: BalancerConfig, maxconn: number)
 }
 
 /**
- * Returns the lines that make a visitor's request wait for its turn. They belong after `wait-for-body`. A server
- * that speaks HTTP/2 needs no worker for a stream, so its pool gets none.
+ * Returns the lines that make a request wait while its client has too many unanswered requests. They
+ * must come after `wait-for-body`. HTTP/2 pools get no such lines, because an HTTP/2 server doesn't
+ * need a worker for each stream.
  */
 export function turnLines(pool: string, { protocol, timeouts, client_limits }: PoolSettings): string[] {
   if (protocol === 'h2' || !client_limits) return []
   const key = 'var(txn.muster_key)'
-  // The size of the buffer would not tell, because rules may have deleted large headers.
+  // A request counts as an upload if its body is still incomplete. The amount of buffered data wouldn't
+  // show this, because earlier rules may have deleted large headers.
   const isUpload = '!{ internal.htx.has_eom }'
   const hasSent = (count: number) => `{ ${key},table_gpc0(${TURNS_TABLE}) ge ${count} }`
   const mayWait = [
@@ -110,17 +137,22 @@ export function turnLines(pool: string, { protocol, timeouts, client_limits }: P
     `http-request lua.muster_turn if ${mayWait.join(' || ')}`,
     `http-request deny deny_status 429 ${IF_LIMITED}`,
     `http-request track-sc1 ${key} table ${TURNS_TABLE}`,
-    // If the servers have a `maxconn`, a visitor with many requests steps back in HAProxy's queue.
+    // If the servers have a `maxconn`, give a client with many requests a lower priority in HAProxy's
+    // queue.
     `http-request set-priority-offset int(${Math.min(STEP_BACK_MS, Math.floor(timeouts.queue / 4))}) if { sc1_inc_gpc0 gt ${UNANSWERED.uploads} } { sc1_conn_cur gt ${UNANSWERED.uploads} }`,
     'http-request set-var(txn.muster_turn_ms) date(0,ms)',
     'http-response sc-inc-gpc1(1)',
     'http-response sc-set-gpt0(1) sc1_get_gpt0,add(1) if { status 101 } || { res.hdr(content-type) -i -m beg text/event-stream }',
-    // These two fetches clear the counters.
+    // Reset the client's counters after a quick response. The two `sc1_clr_…` fetches do this as a side
+    // effect.
     `http-response set-var(txn.muster_turn_ms) sc1_clr_gpc0 if ${isQuick} { sc1_clr_gpc1 ge 0 }`,
   ]
 }
 
-/** The function `turn` of Muster's Lua script. */
+/**
+ * The part of Muster's Lua script that defines `turn`, the action that delays a request until its
+ * client is below the limit.
+ */
 export const TURN_LUA = `-- The number of pauses of each visitor's waiting requests in this period, and who has had a probe in it.
 local period, pauses, probed = 0, {}, {}
 

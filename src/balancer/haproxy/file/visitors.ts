@@ -1,14 +1,15 @@
 /**
- * The lines of a frontend that protect against untrusted visitors. They limit each visitor's
- * connections, and clean up the headers of requests.
+ * Generates the frontend lines that protect against untrusted clients, by limiting each client's
+ * connections and sanitizing request headers.
  */
 import { type BalancerConfig, frontendNameOf, REFUSED_TABLE, VISITORS_TABLE } from '../config/config.ts'
 import { isClosed } from '../config/protections.ts'
 import type { FrontendSettings } from '../config/schema.ts'
 
 /**
- * The sections with the stick tables that count the connections of each address.
- * `gpc0_rate` counts an address's requests with `X-Forwarded-For`, for `muster doctor`.
+ * The sections that declare the stick tables in which each IP address's connections are counted.
+ * `gpc0_rate` counts the address's requests that have an `X-Forwarded-For` header, which
+ * `muster doctor` uses.
  */
 export const TABLE_LINES = [
   `backend ${VISITORS_TABLE}`,
@@ -17,27 +18,34 @@ export const TABLE_LINES = [
   '    stick-table type integer size 1k store conn_cnt',
 ]
 
-/** The expression that identifies a visitor. An IPv6 visitor has a whole /64 network. */
+/**
+ * The HAProxy expression that identifies a client: its IPv4 address, or its whole /64 network for IPv6.
+ */
 export const VISITOR = 'src,ipmask(32,64)'
-/** The expression for a request's `Content-Length`. It stops at 2^63 - 1, while `req.hdr_val` wraps at 32 bits. */
+/**
+ * The HAProxy expression for a request's `Content-Length`. It saturates at 2^63 - 1, whereas
+ * `req.hdr_val` would wrap around at 32 bits.
+ */
 export const BODY_LENGTH = 'req.hdr(content-length),add(0)'
 /**
- * The share of `maxconn` above which HAProxy limits the connections of each address. Below it there is
- * no limit, because many users can share one address.
+ * The fraction of `maxconn` above which HAProxy limits the connections of each IP address. There is no
+ * limit below this fraction, because many users can share one address.
  */
 export const NEARLY_FULL = 0.8
 
 /**
- * Returns the lines that limit the connections of each address. While HAProxy is nearly full, one
- * address may have at most as many connections as are still free. A stick table counts the refused ones,
- * because HAProxy's own counter includes those that the operator's rules reject.
+ * Returns the lines that limit the connections of each IP address. While HAProxy is nearly full, an
+ * address may have at most as many connections as are still free. Refused connections are counted in a
+ * stick table, because HAProxy's own counter also includes connections that the operator's rules
+ * reject.
  */
 export function limitLines(
   frontend: FrontendSettings,
   config: BalancerConfig,
   maxconn: number,
 ): string[] {
-  // With the PROXY protocol, HAProxy knows the visitor's address only in the session.
+  // With the PROXY protocol, the client's address is only known in `session` rules, not yet in
+  // `connection` rules.
   const rule = `tcp-request ${frontend.accept_proxy ? 'session' : 'connection'}`
   const counts = Object.keys(config.frontends).map((name, index) => {
     const sum = index === 0 ? '' : ',add(sess.muster_used)'
@@ -48,7 +56,7 @@ export function limitLines(
   const isRefused = `${isNearlyFull} ${hasTooMany}${andUntrusted(frontend, config)}`
   return [
     ...config.trusted_proxies.map(network => `acl muster.trusted src ${network}`),
-    // This rule runs before HAProxy reads the PROXY line, so `src` is still its sender.
+    // This rule runs before HAProxy reads the PROXY header, so `src` is still the address of the proxy.
     ...(frontend.accept_proxy ? ['tcp-request connection reject unless muster.trusted'] : []),
     `${rule} track-sc2 ${VISITOR} table ${VISITORS_TABLE}`,
     ...counts,
@@ -57,17 +65,22 @@ export function limitLines(
   ]
 }
 
-/** A `.` or `..` between slashes, in any spelling that an application may resolve. No browser sends one. */
+/**
+ * Matches a `.` or `..` path segment in any encoding that an application might resolve. Browsers never
+ * send such segments.
+ */
 const DOT_SEGMENT = String.raw`(/|\\|%2f|%5c)(\.|%2e){1,2}(/|\\|%2f|%5c|;|%3b|$)`
 
 /**
- * Matches a valid `Host` header: a name or an address, and an optional port. Other values are refused,
- * because applications read `evil.test,shop.test` or `shop.test:@evil.test` as another host.
+ * Matches a valid `Host` header: a domain or an IP address, with an optional port. Other values are
+ * refused, because an application might read `evil.test,shop.test` or `shop.test:@evil.test` as a
+ * different host than HAProxy does.
  */
 const HOST = String.raw`^([A-Za-z0-9_.-]{0,254}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{0,5})?$`
 
 /**
- * Returns the lines that make routes and the user's rules see the same host and path as the application.
+ * Returns the lines that refuse or normalize ambiguous requests, so that routes and the user's rules
+ * see the same host and path as the application.
  */
 export function targetLines(frontend: FrontendSettings, { extra, pools }: BalancerConfig): string[] {
   const ownLines = [...Object.values(extra.frontends), ...Object.values(extra.pools)].flat()
@@ -78,14 +91,17 @@ export function targetLines(frontend: FrontendSettings, { extra, pools }: Balanc
     'http-request deny deny_status 405 if METH_CONNECT',
     `http-request return status 204 hdr Cache-Control no-store hdr Muster-Probe ok if { path_beg ${PROBE_PATH} }`,
     `http-request deny deny_status 400 if !{ req.fhdr(host) -m reg '${HOST}' } { req.fhdr(host) -m found }`,
-    // After an upgrade to HTTP/2, the server would get requests that no rule has seen.
+    // Prevent an upgrade to HTTP/2, after which the server would receive requests that bypass all
+    // rules.
     'http-request del-header upgrade if { req.hdr(upgrade) -i -m beg h2 }',
-    // `example.org.` is the same name in DNS.
+    // Remove a trailing dot from the host, because `example.org.` and `example.org` are the same
+    // domain.
     String.raw`http-request replace-header host '^(.*)\.(:[0-9]*)?$' '\1\2' if { req.fhdr(host) -m end . } || { req.fhdr(host) -m sub .: }`,
     ...(hasPathRules
       ? [`http-request deny deny_status 400 if { path -i -m reg '${DOT_SEGMENT}' }`]
       : []),
-    // These routes compare the decoded path. With a broken escape, there is none, and a request would pass them.
+    // These routes match against the URL-decoded path. A path with an invalid escape can't be decoded
+    // and would bypass them, so refuse it.
     ...(frontend.routes.some(({ path, pool }) => path && (/[*$]$/.test(path) || isClosed(pools[pool])))
       ? ['http-request deny deny_status 400 if { path -m found } !{ path,url_dec -m found }']
       : []),
@@ -93,9 +109,9 @@ export function targetLines(frontend: FrontendSettings, { extra, pools }: Balanc
 }
 
 /**
- * Headers that tell an application the visitor's address, the scheme, the host or the path. The patterns
- * also match `_` and `.` in place of `-`. CGI, WSGI and Rack treat `X_Real_IP` as `X-Real-IP`, and PHP
- * does the same with `X.Real.IP`.
+ * Patterns for the headers that tell an application the client's address, the scheme, the host or the
+ * path. The patterns also match `_` and `.` in place of `-`, because CGI, WSGI and Rack treat
+ * `X_Real_IP` as `X-Real-IP`, and PHP does the same with `X.Real.IP`.
  */
 const PROXY_HEADERS = [
   'forwarded(-for)?',
@@ -112,9 +128,9 @@ const PROXY_HEADERS = [
 const FORBIDDEN_HEADERS = ['proxy', 'x-muster-queue', 'x[-_.]request[-_.]id']
 
 /**
- * Returns the lines that replace proxy headers, because a visitor can forge them. The lines remove these
- * headers, and set `X-Forwarded-Proto`, `X-Forwarded-Host` and `X-Request-Id`. Behind trusted proxies,
- * they also set `src` to the visitor's address. `option forwardfor` then writes `src` into
+ * Returns the lines that replace the proxy headers, because a client can forge them. The lines remove
+ * these headers, and set `X-Forwarded-Proto`, `X-Forwarded-Host` and `X-Request-Id`. Behind trusted
+ * proxies, they also set `src` to the client's address, which `option forwardfor` then writes into
  * `X-Forwarded-For`.
  */
 export function forwardedLines(frontend: FrontendSettings, config: BalancerConfig): string[] {
@@ -124,24 +140,29 @@ export function forwardedLines(frontend: FrontendSettings, config: BalancerConfi
   return [
     ...(takesIpv4OverIpv6 ? ['http-request set-src src,regsub(^::ffff:,)'] : []),
     `http-request sc-inc-gpc0(2) if { req.hdr(x-forwarded-for) -m found }${andUntrusted(frontend, config)}`,
-    // A second proxy, such as nginx in front of PHP, would remove the headers that `Connection` names.
+    // A later proxy, such as nginx in front of PHP, removes every header that is listed in
+    // `Connection`. Don't let a client use this to strip the headers that Muster sets.
     'http-request del-header connection if { req.hdr(connection) -i -m beg x-forwarded x-request-id host }',
     ...healthCheckLines(frontend, config),
     ...(hops === 0 ? DIRECT_LINES : proxiedLines(hops)),
     'http-request set-header X-Forwarded-Host %[req.fhdr(host)]',
     'http-request add-header X-Request-Id %[var(txn.muster_id)]',
     'http-after-response set-header X-Request-Id %[var(txn.muster_id)] if { var(txn.muster_id) -m found }',
-    // For the access log. A user's template may lack `targetLines`, so the name can be any text.
+    // Store the host for the access log. It is truncated and URL-encoded because a custom template may
+    // omit `targetLines`, in which case the header can contain anything.
     'http-request set-var(txn.muster_host) req.fhdr(host),host_only,bytes(0,254),url_enc',
   ]
 }
 
 /**
- * Matches a valid `X-Request-Id`: UUIDs, Base64 and the ids of the usual CDNs. It allows no space, quote
- * or control character.
+ * Matches a valid `X-Request-Id`, such as a UUID, a Base64 string or the ID of a common CDN. Spaces,
+ * quotes and control characters are not allowed.
  */
 const REQUEST_ID = '^[A-Za-z0-9_.:;=+/@|-]{2,128}$'
-/** The rule that generates a request's id. Frontend rules run only once, so all retries keep that id. */
+/**
+ * The rule that generates a request's ID. Frontend rules run only once per request, so all retries have
+ * the same ID.
+ */
 const NEW_ID = 'http-request set-var(txn.muster_id) uuid'
 
 const DELETE_HEADERS = `http-request del-header '^(${[...PROXY_HEADERS, ...FORBIDDEN_HEADERS].join('|')})$' -m reg`
@@ -149,16 +170,22 @@ const SET_PROTO = 'http-request set-header X-Forwarded-Proto'
 const DIRECT_LINES = [NEW_ID, DELETE_HEADERS, `${SET_PROTO} %[ssl_fc,iif(https,http)]`]
 
 /**
- * Returns the header rules for a balancer behind trusted proxies. Many proxies pass on the headers that the
- * visitor has sent, so only the address, the scheme and the request id count. The visitor is the last address in
- * `X-Forwarded-For`. With more `hops`, the one before it counts if that address is a trusted proxy, too. A visitor
- * can have an address in a trusted network, so the list alone does not tell where his forged entries end.
+ * Returns the header rules for a load balancer behind trusted proxies. Only the address, the scheme and
+ * the request ID are accepted from a proxy, because many proxies pass on whatever headers the client
+ * sent.
+ *
+ * The client's address is the last entry in `X-Forwarded-For`. If that entry is itself a trusted proxy,
+ * the entry before it is used, up to `hops` entries from the end. The `hops` limit is needed because a
+ * client can be inside a trusted network, so the addresses alone don't show which entries the client
+ * forged.
  */
 function proxiedLines(hops: number): string[] {
   const lines = [
-    // After a visitor's quote, HAProxy would not see the comma before the address that the proxy has added.
+    // Replace everything up to the last quote. A quote sent by the client would hide the comma before
+    // the address that the proxy appended.
     String.raw`http-request replace-header x-forwarded-for '^.*"(.*)' 'unknown\1'`,
-    // A test of the header itself would pass if only one of several is valid.
+    // Copy the ID into a variable before validating it. A test on the header itself would pass if any
+    // one of several such headers were valid.
     'http-request set-var(txn.muster_id) req.fhdr(x-request-id) if muster.trusted',
     `${NEW_ID} unless { var(txn.muster_id) -m reg '${REQUEST_ID}' }`,
     'http-request set-var(txn.muster_proto) ssl_fc,iif(https,http)',
@@ -167,7 +194,7 @@ function proxiedLines(hops: number): string[] {
         `http-request set-var(txn.muster_proto) str(${scheme}) if muster.trusted { req.hdr(x-forwarded-proto) -i ${scheme} }`,
     ),
   ]
-  let condition = 'muster.trusted' // tests the `src` that the line before has set
+  let condition = 'muster.trusted' // Each rule tests the `src` that the previous rule set.
   for (let hop = 1; hop <= hops; hop++) {
     const address = `req.hdr_ip(x-forwarded-for,-${hop})`
     lines.push(`http-request set-src ${address} if ${condition}`)
@@ -177,9 +204,10 @@ function proxiedLines(hops: number): string[] {
 }
 
 /**
- * Returns the line that answers the health check of a trusted proxy, if no pool would. Such a check has an
- * address as its `Host`, and no visitor. The response is about the balancer, because one application that is down must
- * not take it away from the others.
+ * Returns the line that responds to a trusted proxy's health check, unless a pool would receive that
+ * request. A health check is recognized by a `Host` that is an IP address or missing, and by having no
+ * `X-Forwarded-For`. The response doesn't depend on any pool's health, because one failed application
+ * must not make the proxy stop using the load balancer for the other applications.
  */
 function healthCheckLines({ pool, routes }: FrontendSettings, config: BalancerConfig): string[] {
   const takesAddress = ({ host }: FrontendSettings['routes'][number]) =>
@@ -196,23 +224,34 @@ function healthCheckLines({ pool, routes }: FrontendSettings, config: BalancerCo
 const ADDRESS = String.raw`^([0-9.]+(:|$)|\[)`
 
 /**
- * Returns the lines for `defaults` that keep idle connections open for longer than a proxy does. Otherwise the proxy
- * can send a POST just when HAProxy closes the connection. AWS keeps connections for 60 s, Google for 600 s, and
- * Cloudflare for 900 s. `timeout client` also ends an idle HTTP/1 connection.
+ * Returns the timeout lines for the `defaults` section. Behind a trusted proxy, HAProxy keeps idle
+ * connections open for longer than the proxy does, because otherwise the proxy could send a POST just
+ * as HAProxy closes the connection. AWS keeps connections for 60 s, Google for 600 s, and Cloudflare
+ * for 900 s. `timeout client` is raised too, because it also closes idle HTTP/1 connections.
  */
 export function idleLines({ trusted_proxies }: BalancerConfig): string[] {
   const [client, idle] = trusted_proxies.length === 0 ? ['60s', '30s'] : ['920s', '920s']
   return [`timeout client ${client}`, `timeout http-keep-alive ${idle}`]
 }
 
-/** Counts the proxies that may name the visitor by a header. The sender of a PROXY line has named him already. */
+/**
+ * Returns the number of proxies that are trusted to report the client's address in a header. A proxy
+ * that uses the PROXY protocol isn't counted, because it has already reported the address that way.
+ */
 function headerHops({ accept_proxy }: FrontendSettings, config: BalancerConfig): number {
   return config.trusted_proxies.length === 0 ? 0 : config.trusted_hops - Number(accept_proxy)
 }
 
+/**
+ * Returns the suffix that restricts an HAProxy condition to senders that aren't trusted proxies. It is
+ * empty if no proxy is trusted to send headers.
+ */
 function andUntrusted(frontend: FrontendSettings, config: BalancerConfig): string {
   return headerHops(frontend, config) === 0 ? '' : ' !muster.trusted'
 }
 
-/** HAProxy answers this path itself. So `muster status` can try the way to a service that sleeps. */
+/**
+ * HAProxy responds to this path itself, so that `muster status` can test whether a site is reachable
+ * even while its service is asleep.
+ */
 export const PROBE_PATH = '/.well-known/muster-probe'

@@ -23,24 +23,30 @@ import {
   type Wanted,
 } from './plan.ts'
 
-/** HAProxy and its files at one moment. */
+/** A snapshot of the running HAProxy and its files. */
 export interface Observation extends Running {
-  /** Undefined if HAProxy does not run. */
+  /** The PID of HAProxy's worker process, or undefined if HAProxy isn't running. */
   readonly workerPid: number | undefined
   readonly servers: ReadonlyMap<string, ObservedServer>
-  /** HAProxy's file on the disk. Undefined if it is gone or cannot be read. */
+  /**
+   * The contents of HAProxy's configuration file on disk, or undefined if the file is missing or
+   * unreadable.
+   */
   readonly file: string | undefined
-  /** Maps, ACLs and certificates that HAProxy should have. Empty if they are not checked now. */
+  /**
+   * The maps, ACLs and certificates that HAProxy should have. Empty if they aren't being checked in
+   * this pass.
+   */
   readonly wantedAttachments: Attachments
 }
 
 const COMPARED_FIELDS = ['ip', 'port', 'weight', 'admin', 'isUp'] as const
 
-/** Tells whether two observations of HAProxy are equal in everything that a plan depends on. */
+/** Returns true if two observations of HAProxy agree on everything that a plan depends on. */
 export function isSameHaproxy(before: Observation | undefined, now: Observation): boolean {
   if (before === undefined || before.workerPid !== now.workerPid || before.file !== now.file)
     return false
-  if (now.wantedAttachments.size > 0) return false // only `plan` can compare them
+  if (now.wantedAttachments.size > 0) return false // Only `plan` can compare attachments.
   if (before.servers === now.servers) return true
   if (before.servers.size !== now.servers.size) return false
   for (const [key, server] of now.servers) {
@@ -50,21 +56,29 @@ export function isSameHaproxy(before: Observation | undefined, now: Observation)
   return true
 }
 
-/** A change of HAProxy: the new file, and the plan that activates the change. */
+/** A change to HAProxy: the new configuration file, and the plan that puts it into effect. */
 export interface Change {
   /** The rendered template. */
   readonly text: string
-  /** The new content of HAProxy's file. It is `text`, with `disabled` added to servers that are down. */
+  /**
+   * The new contents of HAProxy's configuration file. This is `text`, with `disabled` added to the
+   * servers that are down.
+   */
   readonly file: string
   readonly wanted: Wanted
   readonly plan: Plan
-  /** The servers of this balancer's pools, with the decisions about them. */
+  /** The servers in this load balancer's pools, each with the decision about its state. */
   readonly servers: readonly Readonly<Server>[]
   /** Servers that no longer belong to a pool. HAProxy may still have them. */
   readonly removed: readonly Readonly<Server>[]
 }
 
-/** Plans the smallest change. `reloadReasons` force a reload. @throws TemplateError */
+/**
+ * Renders the configuration file, and plans the smallest change that brings HAProxy to the decided
+ * state.
+ * @param reloadReasons If not empty, forces a reload for these reasons.
+ * @throws TemplateError
+ */
 export function planFor(
   observed: Observation,
   decided: Pick<Decided, 'servers' | 'removed'>,
@@ -92,7 +106,10 @@ export function planFor(
   }
 }
 
-/** Replaces the content of Muster's own maps by their entries in the new file. */
+/**
+ * Returns `attachments`, with the contents of each Muster-generated map replaced by the map entries in
+ * `text`, the newly rendered configuration.
+ */
 function withMapsOf(text: string, attachments: Attachments, { config }: Layout): Attachments {
   if (attachments.size === 0) return attachments
   const wanted = new Map(attachments)
@@ -104,8 +121,8 @@ function withMapsOf(text: string, attachments: Attachments, { config }: Layout):
 }
 
 /**
- * Plans the part of a change that needs no reload. It covers only the servers that HAProxy already has,
- * and that keep their names.
+ * Plans the part of a change that can be applied without a reload. The plan covers only the servers
+ * that HAProxy already has and that aren't renamed.
  */
 export function planWithoutReload({ wanted }: Change, observed: Observation): Plan {
   const { servers, loaded } = observed
@@ -115,7 +132,10 @@ export function planWithoutReload({ wanted }: Change, observed: Observation): Pl
   return plan({ loaded, servers }, { config: loaded, servers: targets })
 }
 
-/** Plans the commands for the slots in some backends of the built-in template. It renders nothing. */
+/**
+ * Plans the runtime commands that update the slots of the backends in `running`, without rendering the
+ * configuration file. Intended for the built-in template.
+ */
 export function planForSlots(
   running: Running,
   { servers }: Pick<Decided, 'servers'>,
@@ -147,7 +167,10 @@ export function linesOf(planned: Plan): string[] {
   return commandsOf(planned).map(commandLine)
 }
 
-/** Hashes a change. The same id means the same file and the same commands. */
+/**
+ * Returns a short hash that identifies a change. Two changes have the same ID if they have the same
+ * file and the same commands.
+ */
 export function idOf({ text, plan: planned }: Change): string {
   const reasons = planned.kind === 'reload' ? planned.reasons : []
   const commands = commandsOf(planned).map(command => [commandLine(command), payloadOf(command) ?? ''])
@@ -156,8 +179,8 @@ export function idOf({ text, plan: planned }: Change): string {
 }
 
 /**
- * Returns the commands that mark servers as down again after a reload. A new worker first assumes that
- * all servers are up.
+ * Returns the commands that mark servers as down again after a reload, because a new HAProxy worker
+ * initially assumes that all servers are up.
  */
 export function healthDownCommands(
   before: Observation,
@@ -180,7 +203,7 @@ function targetsOf(structure: Structure, findServer: ServerFinder): Map<string, 
   }
   const conditional = structure.flatMap(({ conditionalServers }) => conditionalServers)
   for (const [key, lines] of groupBy(conditional, line => line.key)) {
-    if (targets.has(key)) continue // the server's line without a condition decides
+    if (targets.has(key)) continue // An unconditional line for the server takes precedence.
     const findInBackend = findServer(backendOf(key))
     const target = commonTarget(lines.map(line => targetOf(line, findInBackend(line))))
     if (target !== undefined) targets.set(key, target)
@@ -189,9 +212,10 @@ function targetsOf(structure: Structure, findServer: ServerFinder): Map<string, 
 }
 
 /**
- * Returns the target of a server that has only conditional lines (`.if`). Only HAProxy knows
- * which line is active, so the target sets the state, but no settings.
- * @returns undefined if the lines are for different servers, a free slot or a user's own server
+ * Returns the target for a server that appears only inside `.if` blocks. The target sets the server's
+ * state but none of its settings, because only HAProxy knows which of the lines is active.
+ * @returns undefined if the lines describe different servers, a free slot, or a server that the user
+ *   manages.
  */
 function commonTarget([first, ...others]: readonly ServerTarget[]): ServerTarget | undefined {
   const isSame = others.every(
@@ -202,18 +226,19 @@ function commonTarget([first, ...others]: readonly ServerTarget[]): ServerTarget
 }
 
 /**
- * Values for a `ServerTarget` that leave all settings of the server unchanged. The address stays, too,
- * because requests to that address may still be running.
+ * Values for a `ServerTarget` that leave all of the server's settings unchanged. That includes the
+ * address, because requests to it may still be in progress.
  */
 const SETTINGS_STAY = { ip: undefined, port: undefined, weight: undefined, maxconn: undefined }
 
 function targetOf(line: ServerLine, server: ServerOnLine): ServerTarget {
   const { ip, port, weight, maxconn } = line
   if (server === 'unmanaged') {
-    const fixedWeight = line.agentChecked ? undefined : weight // `agent-check` changes the weight
+    // Leave the weight alone if `agent-check` controls it.
+    const fixedWeight = line.agentChecked ? undefined : weight
     return { ip, port, weight: fixedWeight, maxconn, admin: undefined, owner: 'user' }
   }
-  const isTracking = line.track !== undefined // then its state follows another server
+  const isTracking = line.track !== undefined // With `track`, the server's state follows another server.
   if (server === 'free')
     return {
       ip: undefined,
@@ -224,14 +249,16 @@ function targetOf(line: ServerLine, server: ServerOnLine): ServerTarget {
     }
   const { targetState } = server.decision
   const isEntering = targetState === 'entering'
-  const state = isEntering ? 'drain' : targetState // a drained server gets checks, but no traffic
+  // In the `drain` state, a new server gets health checks but no traffic.
+  const state = isEntering ? 'drain' : targetState
   const startsDown = !server.isProven || server.checksFail
   const admin = isTracking ? undefined : state
   if (isEntering) {
-    const { wanted } = server // not from `line`, which is still a free slot in the file
+    const { wanted } = server // `line` can't be used here, because it still describes a free slot.
     return { ip: wanted.ip, port: wanted.port, weight: server.weight, maxconn, admin, startsDown }
   }
-  const isDraining = targetState === 'drain' // then `weight` is 0, which must not be sent
+  // While draining, the line's `weight` is 0, which must not be sent to HAProxy.
+  const isDraining = targetState === 'drain'
   return {
     ip,
     port,
@@ -244,10 +271,10 @@ function targetOf(line: ServerLine, server: ServerOnLine): ServerTarget {
 }
 
 /**
- * Adds targets for the servers that were removed from their pool, but that HAProxy still has.
- * - If the new file lacks the server, it goes into maintenance.
- * - If the server has a fixed line in the user's template, and its member has left, HAProxy's checks
- *   decide whether it gets traffic.
+ * Adds targets for the servers that were removed from their pool but still exist in HAProxy.
+ * - A server that isn't in the new file is put into maintenance.
+ * - If the server has a fixed line in the user's template and its member has left, HAProxy's health
+ *   checks decide whether it gets traffic.
  */
 function addRemoved(
   targets: Map<string, ServerTarget>,
@@ -258,7 +285,8 @@ function addRemoved(
   if (removed.length === 0) return
   const addressesOf = ({ endpoint, wanted }: Server) => [endpoint, `${wanted.pool} ${wanted.ip}`]
   const endpoints = new Set(removed.flatMap(addressesOf))
-  const withdrawn = removed.filter(({ liveness }) => liveness === 'withdrawn') // they may just be stopping
+  // Withdrawn servers may still be shutting down.
+  const withdrawn = removed.filter(({ liveness }) => liveness === 'withdrawn')
   const stopping = new Set(withdrawn.flatMap(addressesOf))
   const lines = serverLines(loaded)
   for (const [key, server] of servers) {
@@ -271,9 +299,11 @@ function addRemoved(
     const target = targets.get(key)
     if (target === undefined) targets.set(key, { ...SETTINGS_STAY, admin: 'maint' })
     if (target?.owner !== 'user' || server.admin === 'ready') continue
-    // Sticky clients still reach a drained server, so its member would wait for them.
+    // Use `maint` rather than `drain`. Clients with sticky sessions still reach a drained server, so
+    // the stopping member would keep waiting for them.
     if (stopping.has(address)) targets.set(key, { ...target, admin: 'maint' })
-    // Without a check, HAProxy would send requests to a server that may have stopped.
+    // Put the server back into rotation only if it has a health check. Otherwise HAProxy would send
+    // requests to a server that may have stopped.
     else if (line?.checked === true && !line.disabled)
       targets.set(key, { ...target, admin: 'ready', startsDown: true })
   }

@@ -17,8 +17,8 @@ export interface CompiledConfig {
 }
 
 /**
- * The server on a line of HAProxy's file. `free`: an unused slot. `unmanaged`: a fixed server of the
- * user's template, which belongs to no member.
+ * The server that a `server` line in HAProxy's configuration stands for. `free` means an unused slot.
+ * `unmanaged` means a fixed server in the user's template that doesn't belong to any member.
  */
 export type ServerOnLine = Readonly<Server> | 'free' | 'unmanaged'
 export type ServerFinder = (backend: string) => (line: ServerLine) => ServerOnLine
@@ -33,19 +33,23 @@ interface RenderedFile {
 type SlotsByPool = ReadonlyMap<string, SlotMap>
 
 /**
- * A configuration, and the place of every server in HAProxy's file. The place is a numbered slot
- * if the template uses `slots`, otherwise a line with the server's name. A new configuration
- * gets a new layout, so that `muster plan` can show its effect without applying it.
+ * A configuration together with the position of every server in HAProxy's configuration file. The
+ * position is a numbered slot if the template uses `slots`, and otherwise a line with the server's
+ * name. Each new configuration gets a new layout, so that `muster plan` can show its effect without
+ * applying it.
  */
 export class Layout {
   readonly config: BalancerConfig
   readonly usesSlots: boolean
   readonly hasUserTemplate: boolean
-  /** True if the agent can tell from HAProxy's file which servers belong to members. */
+  /**
+   * True if the agent can tell from HAProxy's configuration file which servers belong to cluster
+   * members.
+   */
   readonly identifiesMembers: boolean
   readonly hasNoPlaceForMembers: boolean
   readonly render: Render
-  /** HAProxy's limit of open files. */
+  /** HAProxy's limit on open file descriptors. */
   readonly #descriptors: number
   readonly #slots: SlotsByPool
   readonly #lineCache: LineCache = new Map()
@@ -55,8 +59,8 @@ export class Layout {
   #staticServers: StaticServers | undefined
 
   /**
-   * @param descriptors HAProxy's limit of open files
-   * @param before the previous layout's slots
+   * @param descriptors HAProxy's limit on open file descriptors.
+   * @param before The slots of the previous layout, so that servers keep their slots.
    */
   constructor(config: BalancerConfig, render: Render, descriptors: number, before?: SlotsByPool) {
     this.config = config
@@ -77,15 +81,22 @@ export class Layout {
     return new Layout(config, render, this.#descriptors, this.#slots)
   }
 
-  /** Tells whether this agent probes new servers whose member runs only Serf. */
+  /**
+   * Returns true if this agent should probe the pool's new servers itself when their member runs plain
+   * Serf instead of Muster.
+   */
   probesMembersWithoutMuster(pool: string): boolean {
-    // Without slots, a reload adds the server, and HAProxy first assumes that all servers are up.
+    // Without slots, a server is added by a reload, after which HAProxy treats it as up before checking
+    // it.
     const haproxyChecksBeforeTraffic = this.usesSlots
     const isProbeAsStrictAsCheck = !this.hasUserTemplate && probesLikeHaproxy(this.config.pools[pool])
     return !haproxyChecksBeforeTraffic || isProbeAsStrictAsCheck
   }
 
-  /** Tells whether this balancer has the pool. The cluster may have more pools. */
+  /**
+   * Returns true if the pool is configured on this load balancer. The cluster may have other pools as
+   * well.
+   */
   hasPool(pool: string): boolean {
     return this.#slots.has(pool)
   }
@@ -94,7 +105,7 @@ export class Layout {
     return servers.filter(({ wanted }) => this.hasPool(wanted.pool))
   }
 
-  /** Gives every server a slot. Adds slots if only a few are free. */
+  /** Assigns a slot to every server, and adds slots to pools that have few free slots left. */
   assignSlots(servers: readonly Readonly<Server>[]): void {
     if (!this.usesSlots) return
     for (const { wanted, endpoint } of servers)
@@ -107,9 +118,9 @@ export class Layout {
   }
 
   /**
-   * Records which server a running HAProxy, or its file, has in a slot.
-   * @param server the slot's name, for example `slot1`
-   * @param endpoint the server's `ip:port`. Undefined if the slot is free
+   * Records which server occupies a slot in an already running HAProxy or in its configuration file.
+   * @param server The slot's name, for example `slot1`.
+   * @param endpoint The server's `ip:port`, or undefined if the slot is free.
    */
   adoptSlot(pool: string, server: string, endpoint: string | undefined): void {
     const number = Number(/^slot(\d{1,5})$/.exec(server)?.[1])
@@ -123,9 +134,10 @@ export class Layout {
   }
 
   /**
-   * Returns the name of a slot's current or last member.
-   * @param server such as `web.unsafe/slot1`
-   * @param address such as `10.0.0.7:3000`. If it is given, the slot's last address must be the same
+   * Returns the name of the member whose server occupies a slot, or occupied it last.
+   * @param server The backend and slot, such as `web.unsafe/slot1`.
+   * @param address If given, such as `10.0.0.7:3000`, the result is undefined unless the slot's latest
+   *   occupant had this address.
    */
   memberInSlot(server: string, address?: string): string | undefined {
     const slot = this.#slotNamed(server)
@@ -142,7 +154,7 @@ export class Layout {
   }
 
   /**
-   * Renders HAProxy's file. Returns the last one if nothing has changed.
+   * Renders HAProxy's configuration file, or returns the cached result if nothing has changed.
    * @throws TemplateError
    */
   renderFile(servers: readonly Readonly<Server>[]): RenderedFile {
@@ -164,14 +176,20 @@ export class Layout {
     return this.#lastFile
   }
 
-  /** Returns the limit of open files, if that has lowered `maxconn` in the last file. */
+  /**
+   * Returns the open file limit if it forced a lower `maxconn` in the last rendered configuration, and
+   * undefined otherwise.
+   */
   fileLimit(): FileLimit | undefined {
     const wanted = this.config.max_connections ?? MAXCONN
     const allowed = maxconnFor(this.#descriptors, this.#checkCount, wanted)
     return allowed < wanted ? { filesMax: this.#descriptors, allowed } : undefined
   }
 
-  /** Returns a function that finds these servers on the lines of HAProxy's file. */
+  /**
+   * Returns a function that looks up which of `servers` a given line of HAProxy's configuration stands
+   * for.
+   */
   serverFinder(servers: readonly Readonly<Server>[]): ServerFinder {
     if (!this.usesSlots) return finderByLine(serversInFile(servers), this.staticServers())
     const bySlot = new Map(
@@ -189,8 +207,8 @@ export class Layout {
   }
 
   /**
-   * Returns the fixed servers that a user's template lists beside the servers of members.
-   * @returns undefined for a built-in template, and for a template with slots
+   * Returns the fixed servers that a user's template lists in addition to the members' servers.
+   * @returns undefined for a built-in template, and for a template with slots.
    * @throws TemplateError
    */
   staticServers(): StaticServers | undefined {
@@ -199,42 +217,49 @@ export class Layout {
   }
 }
 
-/** A limit of open files, and the connections that it allows. */
+/** An open file limit, and the number of connections that it allows. */
 export interface FileLimit {
   readonly filesMax: number
   readonly allowed: number
 }
 
-/** The number of checks is rounded up to a multiple of this, so `maxconn` seldom changes. */
+/**
+ * The number of health checks is rounded up to a multiple of this, so that `maxconn` rarely changes.
+ */
 const CHECKS_BLOCK = 100
 /** The default of `max_connections`. */
 const MAXCONN = 10_000
 
 /**
- * Returns HAProxy's `maxconn` for a descriptor limit. With a higher value, HAProxy accepts the
- * file but cannot start.
- * @param checks number of checked servers in the file, free slots included
- * @param wanted the configured maximum
+ * Computes the highest `maxconn`, up to `wanted`, that fits within a file descriptor limit. With a
+ * higher value, HAProxy would accept the configuration but fail to start.
+ * @param checks The number of servers with a health check in the file, including free slots.
+ * @param wanted The configured maximum.
  */
 export function maxconnFor(descriptors: number, checks: number, wanted = MAXCONN): number {
-  // An estimate: listeners need 1,000 descriptors, or 30% of a low limit.
+  // Reserve an estimated 1,000 descriptors for listeners, or 30% if the limit is low.
   const available = descriptors >= 4_096 ? descriptors - 1_000 : descriptors * 0.7
-  const forChecks = Math.ceil(checks / CHECKS_BLOCK) * CHECKS_BLOCK // one descriptor for each
-  const connections = (available - forChecks) / 2.2 // two for each, and 10% to spare
+  const forChecks = Math.ceil(checks / CHECKS_BLOCK) * CHECKS_BLOCK // Each health check needs one descriptor.
+  const connections = (available - forChecks) / 2.2 // Each connection needs two descriptors, plus a 10% margin.
   return Math.min(wanted, Math.max(50, Math.floor(connections)))
 }
 
-/** Leaves out servers that have not passed a probe yet. */
+/**
+ * Returns the servers that belong in HAProxy's configuration file, which excludes those that haven't
+ * passed a probe yet.
+ */
 function serversInFile(servers: readonly Readonly<Server>[]): readonly Readonly<Server>[] {
   return servers.filter(({ decision }) => decision.targetState !== 'entering')
 }
 
 /**
- * Returns a function that finds which of these servers is on a line of HAProxy's file.
- * - It matches by address, or else by name. A static line matches by name only if it has no IP address.
- * - If the line's backend belongs to a pool with servers, only that pool is searched. Otherwise all
- *   pools are.
- * - If several servers match, the first is taken.
+ * Returns a function that looks up which of `servers` a given line of HAProxy's configuration stands
+ * for.
+ * - Lines are matched by address first, and then by name. A static line is matched by name only if it
+ *   has no IP address.
+ * - If the line's backend belongs to a pool that has servers, only that pool is searched. Otherwise all
+ *   pools are searched.
+ * - If several servers match, the first one is used.
  * - A static line with `disabled` matches no server, so that it stays disabled.
  */
 function finderByLine(servers: readonly Readonly<Server>[], statics?: StaticServers): ServerFinder {
@@ -246,7 +271,8 @@ function finderByLine(servers: readonly Readonly<Server>[], statics?: StaticServ
     for (const scope of [pool, anyPool])
       for (const key of [`${scope} address ${ip} ${port}`, `${scope} name ${host}`])
         if (!found.has(key)) found.set(key, server)
-    // A line without a port serves all ports of its host. So it drains with any of them.
+    // A line without a port covers every port on its host, so it is drained if any server on that host
+    // is drained.
     const key = `${pool} host ${ip}`
     if (!found.has(key) || server.decision.targetState === 'drain') found.set(key, server)
   }
@@ -282,21 +308,21 @@ interface Slot {
   /** The name of the member whose server is in the slot, or was there last. */
   member: string | undefined
   /**
-   * Tells when the slot was released: 1 for the pool's first release, 2 for the next, and 0 for never.
-   * The free slot with the lowest `releaseNumber` is used first.
+   * The order in which the slot was released: 1 for the first release in the pool, 2 for the next, and
+   * 0 if it was never released. The free slot with the lowest `releaseNumber` is reused first.
    */
   releaseNumber: number
 }
 
-/** Slots are added if less than this share of a pool's slots is free. */
+/** Slots are added when less than this fraction of a pool's slots is free. */
 const FREE_SHARE_MIN = 0.25
 /** The number of slots is rounded up to a multiple of this. */
 const SLOTS_BLOCK = 20
 /** A pool with this many servers gets fewer free slots, because each slot slows down every update. */
 const LARGE_POOL = 300
 /**
- * From this many servers on, a pool gets the smallest reserve of free slots. The reserve is still enough
- * for a rollout that starts 25% more servers.
+ * A pool with at least this many servers gets the smallest reserve of free slots. That reserve is still
+ * enough for a rollout that starts 25% more servers.
  */
 const HUGE_POOL = 1_000
 const HUGE_FREE_SHARE_MIN = 0.1
@@ -308,19 +334,19 @@ export class SlotMap {
   readonly #byOccupant = new Map<string, Slot>()
   #releaseCount = 0
   /**
-   * True if `assign` found no free slot and has added slots. That needs a reload anyway, so
-   * `growIfNeeded` then adds the full reserve of free slots.
+   * True if `assign` found no free slot and had to add slots. Adding slots requires a reload anyway, so
+   * `growIfNeeded` then adds the full reserve of free slots as well.
    */
   #hasRunOut = false
   /**
-   * A cache of the free slots, rebuilt after each release or growth. Without it, filling 5,000 slots
-   * takes a second.
+   * A cache of the free slots, which is rebuilt after slots are released or added. Without the cache,
+   * filling 5,000 slots takes a second.
    */
   #free:
     | { readonly bestLast: Slot[]; readonly byLastOccupant: Map<string | undefined, Slot> }
     | undefined
 
-  /** @param before the previous slots. They are copied, so that servers keep their slots */
+  /** @param before The previous slot map. It is copied, so that servers keep their slots. */
   constructor(sizeMin: number = SLOTS_BLOCK, before?: SlotMap) {
     if (before !== undefined) {
       this.#slots.push(...before.#slots.map(slot => ({ ...slot })))
@@ -343,7 +369,7 @@ export class SlotMap {
     return this.#byOccupant.get(endpoint)
   }
 
-  /** @param name for example `slot1` */
+  /** Returns the slot with the given name, such as `slot1`. */
   get(name: string): Readonly<Slot> | undefined {
     const slot = this.#slots[Number(name.slice('slot'.length)) - 1]
     return slot?.name === name ? slot : undefined
@@ -370,7 +396,10 @@ export class SlotMap {
     }
   }
 
-  /** Records that HAProxy has the server in this slot, unless another slot is recorded for it. */
+  /**
+   * Records that HAProxy has `endpoint` in the slot with this number. The assignment is ignored if the
+   * endpoint already has a slot.
+   */
   adopt(number: number, endpoint: string): void {
     this.growTo(number)
     if (!this.#byOccupant.has(endpoint)) this.#occupy(this.#slots[number - 1] as Slot, endpoint)
@@ -421,8 +450,8 @@ export class SlotMap {
 }
 
 /**
- * Returns the number of slots that a pool grows to: 1.4 to 3 times its occupied slots. The reserve is
- * large, because each growth needs a reload.
+ * Computes the number of slots that a pool grows to, which is 1.4 to 3 times the number of occupied
+ * slots. The reserve is large because adding slots requires a reload.
  */
 function sizeFor(occupied: number): number {
   const factor = occupied < LARGE_POOL ? 3 : occupied < HUGE_POOL ? 2 : 1.4

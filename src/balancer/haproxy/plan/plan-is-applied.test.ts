@@ -17,7 +17,10 @@ afterEach(endAll)
 
 const SEED = 20_261_121
 
-/** Writes down what was sent to HAProxy's socket, whoever says what it was. */
+/**
+ * Returns a log that records each command that is actually sent to HAProxy's socket, independently of
+ * what the receipts claim.
+ */
 function listening(): { readonly log: Log; readonly sent: string[] } {
   const sent: string[] = []
   const debug: Log['debug'] = ({ command }, sentence) => {
@@ -41,7 +44,7 @@ function randomPool(random: Random) {
   }
 }
 
-/** A user's template that names a map, whose entries change with each configuration. */
+/** Returns a random custom template that refers to the map file `map`. */
 function ownTemplate(random: Random, map: string): string {
   return `# ${random.below(1_000)}
 global
@@ -79,8 +82,8 @@ interface World {
 }
 
 /**
- * The next configuration, and with it the files that it names: half of the time much like the
- * one before.
+ * Returns the next random configuration, and writes the files that it refers to. Half of the time, it
+ * differs only slightly from `before`.
  */
 async function nextConfig(
   random: Random,
@@ -97,7 +100,10 @@ async function nextConfig(
   return { ...before, pools: Object.fromEntries(pools) }
 }
 
-/** Another comment in a user's template, or other entries in the map that it names. */
+/**
+ * Makes a small random change, either to the comment in the custom template or to the entries of its
+ * map.
+ */
 async function touch(random: Random, path: string, { directory }: World): Promise<void> {
   const text = await readFile(path, 'utf8')
   if (random.below(2) === 0) await writeFile(path, text.replace(/^# .*/, `# ${random.below(1_000)}`))
@@ -127,7 +133,7 @@ async function anyConfig(random: Random, { made, directory }: World): Promise<Ba
   return { ...config, template: { path } }
 }
 
-/** Weights, drains and arrivals between two configurations. */
+/** Returns the servers with random weights, and with some of them draining or withdrawn. */
 function randomServers(random: Random, { servers }: World): WantedServer[] {
   return servers.map(server => ({
     ...server,
@@ -161,8 +167,8 @@ async function comparePlans(pairCount: number): Promise<void> {
   )
   const world = { made, balancer, servers: listeners.map(({ server }) => server), directory }
   /**
-   * On a busy machine a check may fail between the two: then that plan is refused, and a new one
-   * made.
+   * Plans a configuration, and then applies that plan. On a busy machine, a health check may fail in
+   * between and make the plan stale, so this retries up to `again` times.
    */
   async function planAndApply(
     config: BalancerConfig,
@@ -192,14 +198,14 @@ async function comparePlans(pairCount: number): Promise<void> {
     methods.set(preview.method, (methods.get(preview.method) ?? 0) + 1)
     const at = { pair, seed: SEED }
     expect({ ...at, method: receipt?.method ?? 'nothing' }).toEqual({ ...at, method: preview.method })
-    // The balancer may also have sent commands for its old configuration just before.
+    // The load balancer may also have sent commands for its old configuration just before the apply.
     expect(sent.join('\n'), `pair ${pair}`).toContain(preview.commands.join('\n'))
     expect({ ...at, commands: receipt?.commands ?? [] }).toEqual({ ...at, commands: preview.commands })
     expect(await readFile(made.config.configPath, 'utf8')).toBe(preview.after)
     await balancer.whenIdle()
     let again = await balancer.plan(config)
     if (again.method !== 'nothing') {
-      balancer.wake() // the pause of a flapping server may just have ended
+      balancer.wake() // A flapping server's ejection may have just expired.
       await balancer.whenIdle()
       again = await balancer.plan(config)
     }
@@ -214,7 +220,9 @@ async function comparePlans(pairCount: number): Promise<void> {
     expect([...methods.keys()].sort()).toEqual(['file', 'nothing', 'reload', 'runtime'])
 }
 
-/** Every wanted server has proved itself. */
+/**
+ * Returns whether the pool `web` has exactly `wanted` servers, and all of them are ready or draining.
+ */
 function isQuiet(balancer: Balancer, wanted: number): boolean {
   const servers = balancer.status().pools.find(({ name }) => name === 'web')?.servers ?? []
   return (

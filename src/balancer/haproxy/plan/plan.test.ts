@@ -21,8 +21,8 @@ const wanted: fc.Arbitrary<ServerTarget> = fc.record({
 })
 
 /**
- * HAProxy, as far as the commands go. An address that changes under traffic is what must never
- * happen.
+ * Simulates how HAProxy executes runtime commands. It asserts that a managed server's address only
+ * changes while the server is in maintenance, because the address must never change under traffic.
  */
 function apply(
   servers: Map<string, LiveServer>,
@@ -132,7 +132,8 @@ test('a server that is known to be down stays out of traffic after a reload that
   const servers = new Map<string, LiveServer>([
     ['web/slot1', { ...ready, ip: '10.0.0.1', isUp: true }],
     ['web/slot2', { ...ready, ip: '10.0.0.2', isUp: false }],
-    ['web/slot3', { ...ready, ip: '10.0.0.2', admin: 'maint', isUp: true }], // a free slot keeps its last address
+    // A free slot keeps its last address.
+    ['web/slot3', { ...ready, ip: '10.0.0.2', admin: 'maint', isUp: true }],
   ])
   const want = {
     ip: undefined,

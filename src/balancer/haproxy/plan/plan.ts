@@ -11,7 +11,7 @@ import { structuralDifferences } from '../file/structural-differences.ts'
 import type { Admin, ObservedServer } from '../../pool/index.ts'
 import type { RuntimeCommand } from '../runtime/commands.ts'
 
-/** A server as HAProxy has it at one moment. */
+/** A server's current state in the running HAProxy. */
 export type LiveServer = Pick<ObservedServer, 'ip' | 'port' | 'weight' | 'admin'> & {
   /** The server's connection limit. Undefined if it is the same as in the loaded configuration. */
   readonly maxconn?: number | undefined
@@ -19,25 +19,25 @@ export type LiveServer = Pick<ObservedServer, 'ip' | 'port' | 'weight' | 'admin'
   readonly isUp?: boolean
 }
 
-/** The wanted state of a server. Undefined fields stay as they are. */
+/** The desired state of a server. A field that is undefined is left unchanged in HAProxy. */
 export interface ServerTarget {
   readonly ip: string | undefined
   readonly port: number | undefined
   readonly weight: number | undefined
   readonly maxconn: number | undefined
   /**
-   * The administrative state. Undefined if the server copies another server's state (`track`), or if the
-   * user wrote its line.
+   * The administrative state. Undefined if the server follows another server's state (`track`), or if
+   * the user wrote its `server` line.
    */
   readonly admin: Admin | undefined
   /**
-   * If true, the server is marked as down when it leaves maintenance, until it passes a check. If the
-   * user wrote the server's line, the same happens at the end of a drain.
+   * If true, the server is marked as down when it leaves maintenance, and stays down until it passes a
+   * health check. For a server whose line the user wrote, this also applies when a drain ends.
    */
   readonly startsDown?: boolean
-  /** The owner of the server's line in the file. Undefined for a free slot. */
+  /** Who manages the server's line in the configuration file. Undefined for a free slot. */
   readonly owner?: 'muster' | 'user'
-  /** The server's line is under a condition (`.if`), so HAProxy may not have the server. */
+  /** True if the server's line is inside an `.if` block, so the server may not exist in HAProxy. */
   readonly isConditional?: boolean
 }
 
@@ -49,7 +49,10 @@ export interface Running {
   readonly servers: ReadonlyMap<string, LiveServer>
   /** The content of maps, ACLs and certificates. */
   readonly attachments?: Attachments
-  /** False if the socket takes only commands of one line, and thus no certificates. */
+  /**
+   * False if the runtime socket accepts only single-line commands, which means that certificates can't
+   * be sent through it.
+   */
   readonly takesPayload?: boolean
 }
 
@@ -61,9 +64,10 @@ export interface Wanted {
 }
 
 /**
- * The smallest change: commands for HAProxy's socket, and a reload if they are not enough.
- * - `out`: sent first, before a reload. These commands take servers out of traffic
- * - `after`: sent after `out` and, if necessary, a reload
+ * The smallest change that brings HAProxy to the desired state: runtime commands, plus a reload if
+ * commands aren't enough.
+ * - `out`: the commands that take servers out of rotation. They are sent first, before any reload.
+ * - `after`: the remaining commands. They are sent after `out`, and after the reload if there is one.
  */
 export type Plan =
   | { readonly kind: 'nothing' }
@@ -81,10 +85,13 @@ export interface ReloadPlan {
   readonly after: readonly RuntimeCommand[]
 }
 
-/** Maximum number of changed server lines in the reasons for a reload. */
+/** The maximum number of changed `server` lines that are listed as reasons for a reload. */
 const LINE_REASONS_MAX = 5
 
-/** Finds the smallest change from `running` to `wanted`. `reloadReasons` force a reload. */
+/**
+ * Plans the smallest change that brings HAProxy from `running` to `wanted`.
+ * @param reloadReasons If not empty, forces a reload for these reasons.
+ */
 export function plan(running: Running, wanted: Wanted, reloadReasons: readonly string[] = []): Plan {
   const { attachments = new Map(), takesPayload } = running
   const attached = attachmentChanges(attachments, wanted.attachments ?? new Map(), takesPayload)
@@ -117,8 +124,8 @@ export function plan(running: Running, wanted: Wanted, reloadReasons: readonly s
 }
 
 /**
- * Finds the servers that get another name by a reload, for example because their member now has a
- * second server. They keep their traffic until the reload.
+ * Finds the servers that a reload will rename, for example because their member now has a second
+ * server. These servers must stay in rotation under their old name until the reload.
  */
 export function renamedServers({ servers }: Running, wanted: Wanted): ReadonlySet<string> {
   const isNew = ([server, { admin = 'ready' }]: [string, ServerTarget]) =>
@@ -128,7 +135,7 @@ export function renamedServers({ servers }: Running, wanted: Wanted): ReadonlySe
   return new Set([...servers].filter(isRenamed).map(([server]) => server))
 }
 
-/** Describes changed server lines that only a reload can activate. */
+/** Describes the changes to `server` lines that can only take effect through a reload. */
 function lineReasons(loaded: Structure, { config, servers }: Wanted): string[] {
   if (loaded === config) return []
   const reasons: string[] = []
@@ -148,23 +155,30 @@ function lineReasons(loaded: Structure, { config, servers }: Wanted): string[] {
   return reasons
 }
 
-/** Returns the name of a changed setting that only a reload can activate. */
+/**
+ * Returns the name of a setting that differs between the two lines and can only be changed by a reload,
+ * or undefined if there is none.
+ */
 function changedSetting(
   old: ServerLine,
   line: ServerLine,
   owner: 'muster' | 'user',
 ): string | undefined {
   const isWeightRemoved = old.weight !== undefined && line.weight === undefined
-  if (owner === 'muster') return isWeightRemoved ? 'weight' : undefined // no command removes a weight
-  // For a user's server, a changed `disabled` needs a reload. So does a changed weight if the
-  // server has an `agent-check`.
+  // No runtime command can remove a weight.
+  if (owner === 'muster') return isWeightRemoved ? 'weight' : undefined
+  // For a server that the user manages, changing `disabled` requires a reload. So does adding or
+  // removing a weight, or changing the weight of a server with an `agent-check`.
   if (old.disabled !== line.disabled) return 'disabled'
   const isWeightAdded = old.weight === undefined && line.weight !== undefined
   const isAgentWeightChanged = line.agentChecked && old.weight !== line.weight
   return isWeightRemoved || isWeightAdded || isAgentWeightChanged ? 'weight' : undefined
 }
 
-/** Returns commands for changed keys of dynamic cookies. New and removed keys need a reload. */
+/**
+ * Returns the commands that update changed dynamic cookie keys. Adding or removing a key isn't handled
+ * here, because that requires a reload.
+ */
 function cookieKeyChanges(loaded: Structure, wanted: Structure): RuntimeCommand[] {
   const before = cookieKeys(loaded)
   return [...cookieKeys(wanted)]
@@ -173,11 +187,11 @@ function cookieKeyChanges(loaded: Structure, wanted: Structure): RuntimeCommand[
 }
 
 /**
- * Finds the servers that are down and need `disabled` in the file. Otherwise a new worker assumes that
- * they are up, and `leastconn` even prefers them, because they have no connections. After the reload,
- * Muster enables these servers and marks them as down. The function skips backends in which no other
- * server is up.
- * @returns for example `web/slot1`, in the order of the file
+ * Finds the servers that are down and must be marked `disabled` in the configuration file. Otherwise a
+ * new HAProxy worker would assume that they are up, and `leastconn` would even prefer them because they
+ * have no connections. After the reload, Muster enables these servers and marks them as down. Backends
+ * in which no other server is up are skipped.
+ * @returns Server keys such as `web/slot1`, in the order of the file.
  */
 export function serversToDisableInFile(running: Running, wanted: Wanted): string[] {
   const down = downServers(running, wanted)
@@ -196,7 +210,7 @@ export function serversToDisableInFile(running: Running, wanted: Wanted): string
   return [...down].filter(server => musterEnables(server) && servingBackends.has(backendOf(server)))
 }
 
-/** Finds servers that should take traffic, but must pass a health check first. */
+/** Finds the servers that should be in rotation, but must pass a health check first. */
 function downServers(running: Running, wanted: Wanted): Set<string> {
   const down = new Set<string>()
   const downEndpoints = endpointsOf(running, ({ isUp }) => isUp === false)
@@ -210,12 +224,16 @@ function downServers(running: Running, wanted: Wanted): Set<string> {
   return down
 }
 
-/** Lists the commands for a new worker that has just loaded the file. */
+/**
+ * Returns the commands to send to a new HAProxy worker right after it has loaded the configuration
+ * file.
+ */
 function afterReload(running: Running, wanted: Wanted): RuntimeCommand[] {
   const phases: Phases = { out: [], settings: [], states: [] }
   const healthCommands: RuntimeCommand[] = []
   const down = downServers(running, wanted)
-  const disabledByMuster = new Set(serversToDisableInFile(running, wanted)) // because they are down
+  // These servers are disabled because they are down.
+  const disabledByMuster = new Set(serversToDisableInFile(running, wanted))
   for (const [server, line] of serverLines(wanted.config)) {
     const target = wanted.servers.get(server)
     const { ip, port, weight = 1, maxconn } = line
@@ -230,8 +248,9 @@ function afterReload(running: Running, wanted: Wanted): RuntimeCommand[] {
 }
 
 /**
- * Lists the `ready` servers that match, in the form `web 10.0.0.2:3000`. Server names are not used,
- * because a new template may change them.
+ * Returns the endpoints of the `ready` servers for which `matches` is true, in the form
+ * `web 10.0.0.2:3000`. Endpoints are used instead of server names, because a new template may change
+ * the names.
  */
 function endpointsOf({ servers }: Running, matches: (server: LiveServer) => boolean): Set<string> {
   const endpoints = new Set<string>()
@@ -244,17 +263,21 @@ function endpointKey(server: string, { ip = '', port = 0 }: Pick<ServerTarget, '
   return `${backendOf(server)} ${formatAddress({ ip, port })}`
 }
 
-/** Commands in the order in which they are sent. `out` takes servers out of traffic. */
+/**
+ * Runtime commands, grouped in the order in which they are sent. `out` holds the commands that take
+ * servers out of rotation.
+ */
 interface Phases {
   readonly out: RuntimeCommand[]
-  /** Addresses, weights and connection limits. */
+  /** Commands that set addresses, weights and connection limits. */
   readonly settings: RuntimeCommand[]
   readonly states: RuntimeCommand[]
 }
 
 /**
- * Adds the commands for one server. Members' servers change their address only in maintenance,
- * because a change under traffic makes HAProxy answer 503 (issue 825 of kubernetes-ingress).
+ * Adds the commands for one server to `phases`. A member's server is put into maintenance before its
+ * address is changed, because changing the address under traffic makes HAProxy respond with 503 (issue
+ * 825 of kubernetes-ingress).
  */
 function planServer(server: string, live: LiveServer, target: ServerTarget, phases: Phases): void {
   const { ip, port, weight, maxconn, admin, startsDown, owner } = target

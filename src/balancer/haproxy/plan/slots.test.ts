@@ -10,7 +10,7 @@ test('a server keeps its slot, and gets it again when it returns, unless another
   }
   expect([assign('a'), assign('b'), assign('a')]).toEqual([1, 2, 1])
   slots.release('a')
-  expect(assign('c')).toBe(3) // free for longer than the first
+  expect(assign('c')).toBe(3) // Slot 3 has been free for longer than slot 1.
   expect(assign('a')).toBe(1)
 })
 

@@ -3,7 +3,7 @@ import { UnknownReplyError } from '../config/errors.ts'
 import type { AttachmentCommand } from '../file/attachments.ts'
 import type { Admin, ObservedServer } from '../../pool/index.ts'
 
-/** A change that HAProxy's runtime socket can make. */
+/** A change that can be made through HAProxy's runtime socket, without a reload. */
 export type RuntimeCommand =
   | AttachmentCommand
   | { readonly kind: 'cookie-key'; readonly backend: string; readonly key: string }
@@ -13,7 +13,10 @@ export type RuntimeCommand =
   | { readonly kind: 'weight'; readonly server: string; readonly to: number }
   | { readonly kind: 'maxconn'; readonly server: string; readonly to: number }
 
-/** Returns the line for HAProxy's socket. The command's fields must be valid. */
+/**
+ * Formats a command as a line for HAProxy's runtime socket. The command's fields aren't checked here,
+ * so they must already be valid.
+ */
 export function commandLine(command: RuntimeCommand): string {
   switch (command.kind) {
     case 'state':
@@ -49,20 +52,26 @@ export function commandLine(command: RuntimeCommand): string {
   }
 }
 
-/** Returns the text that follows the line of a command. Only `set ssl cert` has one. */
+/** Returns the payload that is sent after a command's line. Only `set ssl cert` has a payload. */
 export function payloadOf(command: RuntimeCommand): string | undefined {
   return command.kind === 'set ssl cert' ? command.pem : undefined
 }
 
-/** @throws UnknownReplyError unless the reply means success */
+/**
+ * Asserts that HAProxy's reply to a command indicates success.
+ * @throws UnknownReplyError for any other reply.
+ */
 export function assertSuccess(command: RuntimeCommand, reply: string): void {
-  const text = reply.replace(/^\[\d\]:\s*/, '').trim() // without the severity
+  const text = reply.replace(/^\[\d\]:\s*/, '').trim() // Strip the severity prefix.
   if (text === '' || SUCCESS[command.kind]?.test(text) === true) return
   const line = commandLine(command).slice(0, 200)
   throw new UnknownReplyError(`HAProxy answered ${quote(text.slice(0, 200))} to ${quote(line)}`)
 }
 
-/** Replies of HAProxy 2.6 and 3.x that mean success, besides an empty reply. */
+/**
+ * The non-empty replies with which HAProxy 2.6 and 3.x report success. An empty reply always means
+ * success.
+ */
 const SUCCESS: Partial<Record<RuntimeCommand['kind'], RegExp>> = {
   addr: /^(nothing changed|(IP changed from|no need to change the (addr|port)|port changed from))/,
   'set ssl cert': /^Transaction (created|updated) for certificate /,
@@ -70,41 +79,51 @@ const SUCCESS: Partial<Record<RuntimeCommand['kind'], RegExp>> = {
   'new ssl cert': /^New empty certificate store |already exists!$/,
   'add ssl crt-list': /Success!$/,
   'del ssl crt-list': / deleted in crtlist /,
-  'del ssl cert': / deleted!$| in use, can't be deleted/, // the user's own `crt` can name the file, too
+  // The certificate may still be in use by one of the user's own `crt` options.
+  'del ssl cert': / deleted!$| in use, can't be deleted/,
 }
 
-/** Reads a number in the response to `show info`. */
+/**
+ * Returns the numeric field `name` from the response to `show info`, or undefined if there is no such
+ * field.
+ */
 export function numberIn(info: string, name: string): number | undefined {
   const found = new RegExp(`^${name}: (\\d+)`, 'm').exec(info)
   return found === null ? undefined : Number(found[1])
 }
 
-/** Bits of `srv_admin_state`. 0x04 is left out: it only says that the file has `disabled`. */
+/**
+ * The bits of `srv_admin_state` that indicate maintenance. 0x04 is omitted, because it only means that
+ * the configuration file has `disabled`.
+ */
 const MAINT_BITS = 0x01 | 0x02 | 0x20 | 0x40
 const DRAIN_BITS = 0x08 | 0x10
-/** This bit is set in `srv_check_state` or `srv_agent_state` if the server has such a check. */
+/**
+ * The bit that is set in `srv_check_state` if the server has a health check, and in `srv_agent_state`
+ * if it has an agent check.
+ */
 const HAS_CHECK_BIT = 0x02
 const IS_CHECKING_BIT = 0x01
 /**
- * A server in `show servers state`. The columns are be_id, be_name, srv_id, srv_name, srv_addr,
- * srv_op_state, srv_admin_state, srv_uweight, five others, srv_check_state, srv_agent_state,
- * three others, and srv_port. HAProxy itself reads this format, so the order of columns does not
- * change.
+ * Matches a server's line in `show servers state`. The columns are be_id, be_name, srv_id, srv_name,
+ * srv_addr, srv_op_state, srv_admin_state, srv_uweight, five others, srv_check_state, srv_agent_state,
+ * three others, and srv_port. The column order is stable, because HAProxy itself reads this format.
  */
 const SERVER_STATE =
   /^\d+ (\S+) \S+ (\S+) (\S+) (\S+) (\S+) (\S+)(?: \S+){5} (\S+) (\S+)(?: \S+){3} (\S+)/gm
 
 /**
- * Reads `show servers state`.
- * @param before the last result. Its unchanged entries are used again, which saves most of the garbage of a pass
- * @returns the servers by `backend/server`
+ * Parses the response to `show servers state`.
+ * @param before The previous result. Its unchanged entries are reused, which avoids most of the garbage
+ *   that a pass would create.
+ * @returns The servers, keyed by `backend/server`.
  */
 export function parseServersState(
   text: string,
   before?: ReadonlyMap<string, ObservedServer>,
 ): Map<string, ObservedServer> {
   const states = new Map<string, ObservedServer>()
-  const earlier = before?.entries() // HAProxy keeps the order
+  const earlier = before?.entries() // HAProxy always lists the servers in the same order.
   for (const cells of text.matchAll(SERVER_STATE)) {
     const {
       1: backend,
@@ -129,12 +148,16 @@ export function parseServersState(
     }
     const last = earlier?.next().value
     if (last?.[0] === key && isSame(last[1], server)) states.set(last[0], last[1])
-    else states.set(key, { ...server, ip: Buffer.from(ip).toString() }) // `ip` would keep the whole text in memory
+    // Copy `ip`, because a substring would keep the whole response in memory.
+    else states.set(key, { ...server, ip: Buffer.from(ip).toString() })
   }
   return states
 }
 
-/** Removes srv_time_since_last_change from `show servers state`. The rest stays the same while no server changes. */
+/**
+ * Removes the `srv_time_since_last_change` column from the response to `show servers state`, so that
+ * two responses are identical unless a server has changed.
+ */
 export function withoutAges(text: string): string {
   return text.replace(/(\n(?:[^ \n]+ ){9})\d+/g, '$1')
 }

@@ -5,34 +5,46 @@ import { parseSessions, statisticsByServer, sessionsOn } from './statistics.ts'
 
 /** HAProxy's unfinished requests to one address. */
 export interface RemainingRequests {
-  /** Number of running and waiting requests and tunnels. */
+  /** The number of requests and tunnels that are in progress or queued. */
   readonly sessions: number
   /**
-   * The count in `sessions`, split by `backend/server`. Includes servers that had the address before.
+   * The `sessions` count, broken down by `backend/server`. It includes servers that previously had this
+   * address.
    */
   readonly servers: ReadonlyMap<string, number>
   /**
-   * The age of each request in ms, precise to a second. It includes the time for which the connection
-   * was idle before the request. Empty if unknown.
+   * The age of each request in milliseconds, accurate to one second. An age includes the time for which
+   * the connection was idle before the request. Empty if the ages are unknown.
    */
   readonly agesMs: readonly number[]
-  /** How many of the requests are uploads or downloads that are still moving. 0 unless they were counted. */
+  /**
+   * How many of the requests are uploads or downloads that are still making progress. 0 if transfers
+   * weren't counted.
+   */
   readonly transfers: number
-  /** Time since the last request, ms. Undefined if there was none, or if unknown. */
+  /**
+   * The time since the last request, in milliseconds. Undefined if there was no request or the time is
+   * unknown.
+   */
   readonly quietMs: number | undefined
-  /** A server with the address is ready, so new clients reach it. */
+  /** True if a server with this address is `ready`, so that new clients can reach it. */
   readonly isOpen: boolean
-  /** A server with the address is not in maintenance, so at least sticky clients reach it. */
+  /**
+   * True if a server with this address isn't in maintenance, so that at least clients with sticky
+   * sessions can reach it.
+   */
   readonly isReachable: boolean
 }
 
-/** Maps `ip:port` to servers that had the address before, and may still have its requests. */
+/**
+ * Maps each `ip:port` to the HAProxy servers that previously had this address, and that may still have
+ * open requests to it.
+ */
 export type FormerServers = ReadonlyMap<string, readonly string[]>
 
 /**
- * A user's template can give a member's server another port, or no port. For such a `backend/server`,
- * this function returns each `ip:port` that the member really announces. It returns undefined for all
- * other servers.
+ * Looks up the `ip:port` endpoints that a member really announces, for a `backend/server` to which the
+ * user's template gives a different port or no port. Returns undefined for all other servers.
  */
 export type EndpointsOf = (server: string) => readonly string[] | undefined
 
@@ -48,11 +60,12 @@ export const NO_REQUESTS: RemainingRequests = {
 
 /**
  * Counts the unfinished requests of one HAProxy worker.
- * @param texts responses to `show servers state`, `show stat -1 4 -1` and, for ages, `show sess`
- * @param former the servers that had each endpoint before. They are used only if the endpoint now has no
- * server, or only servers in maintenance. Their state and `quietMs` are ignored, because they may have
- * another address now
- * @returns the requests to each endpoint, by `ip:port`
+ * @param texts The responses to `show servers state`, `show stat -1 4 -1` and, if ages are needed,
+ *   `show sess`.
+ * @param former The servers that previously had each endpoint. They are counted only if the endpoint
+ *   now has no server, or only servers in maintenance. Their state and `quietMs` are ignored, because
+ *   they may have a different address by now.
+ * @returns The requests to each endpoint, keyed by `ip:port`.
  */
 export function remainingRequests(
   texts: { readonly states: string; readonly stat: string; readonly sess?: string },
@@ -107,7 +120,10 @@ export function statesAbout(
   return lines.join('\n')
 }
 
-/** A line of `show servers state`. The groups are be_name, srv_name, srv_addr and srv_port. */
+/**
+ * Matches a server's line in `show servers state`, and captures be_name, srv_name, srv_addr and
+ * srv_port.
+ */
 const ADDRESS = /^\d+ (\S+) \S+ (\S+) (\S+)(?: \S+){13} (\S+)/gm
 
 export function sumOf(a: RemainingRequests, b: RemainingRequests): RemainingRequests {
@@ -126,16 +142,21 @@ export function sumOf(a: RemainingRequests, b: RemainingRequests): RemainingRequ
 }
 
 /**
- * A request is an upload or a download if it has averaged this rate, which is also the default of Apache's
- * mod_reqtimeout. Event streams and long polls stay below it. HAProxy's own timeouts end a transfer that stalls.
+ * The minimum average rate at which a request counts as an upload or download. It is the same as the
+ * default of Apache's mod_reqtimeout, and event streams and long polls stay below it. A transfer that
+ * stalls later is ended by HAProxy's own timeouts.
  */
 const TRANSFER_BYTES_PER_SECOND_MIN = 500
-/** The rate of a younger request says little, because its headers alone may exceed the minimum. */
+/**
+ * The minimum age at which a request can count as a transfer. The rate of a younger request isn't
+ * meaningful, because its headers alone may exceed the minimum rate.
+ */
 const TRANSFER_MS_MIN = 3_000
 
 /**
- * Reads `show sess`, and returns the requests to these servers that are old enough to be transfers. Those
- * that are waiting for their client come first, because they are the most likely ones. WebSockets are left out.
+ * Parses the response to `show sess`, and returns the requests to `servers` that are old enough to be
+ * transfers, excluding WebSockets. Requests that are waiting for their client come first, because they
+ * are the most likely to be transfers.
  */
 export function findPossibleTransfers(
   text: string,
@@ -151,13 +172,19 @@ export function findPossibleTransfers(
     .filter(({ ageMs }) => ageMs >= TRANSFER_MS_MIN)
 }
 
-/** @param details the response to `show sess ID`, which has the bytes of each direction as `total=` */
+/**
+ * Returns true if a session has moved enough data for its age to count as an upload or download.
+ * @param details The response to `show sess ID`, which reports the bytes in each direction as `total=`.
+ */
 export function isTransfer(details: string, ageMs: number): boolean {
   const totals = [...details.matchAll(/\btotal=(\d+)/g)].map(([, bytes]) => Number(bytes))
   return Math.max(0, ...totals) >= (ageMs / 1_000) * TRANSFER_BYTES_PER_SECOND_MIN
 }
 
-/** Reads `show sess`. @returns the ages of the sessions by `backend/server`, ms */
+/**
+ * Parses the response to `show sess`.
+ * @returns The ages of the sessions in milliseconds, keyed by `backend/server`.
+ */
 export function parseAges(text: string): Map<string, number[]> {
   const ages = new Map<string, number[]>()
   for (const line of text.split('\n')) {
@@ -172,7 +199,10 @@ export function parseAges(text: string): Map<string, number[]> {
   return ages
 }
 
-/** Reads `show sess`. @returns the age of each client's oldest session by `ip:port`, ms */
+/**
+ * Parses the response to `show sess`.
+ * @returns The age of each client's oldest session in milliseconds, keyed by the client's `ip:port`.
+ */
 export function parseClientAges(text: string): Map<string, number> {
   const ages = new Map<string, number>()
   for (const [, client = '', age = ''] of text.matchAll(
@@ -184,7 +214,10 @@ export function parseClientAges(text: string): Map<string, number> {
 
 const UNIT_MS: Readonly<Record<string, number>> = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000 }
 
-/** Reads an age as HAProxy writes it, for example `42s`, `1m3s` or `2d4h`. */
+/**
+ * Converts an age in HAProxy's format, such as `42s`, `1m3s` or `2d4h`, to milliseconds. Returns
+ * undefined for any other string.
+ */
 function parseAge(text: string): number | undefined {
   if (!/^(?:\d{1,6}[dhms]){1,4}$/.test(text)) return undefined
   const parts = [...text.matchAll(/(\d+)([dhms])/g)]

@@ -1,6 +1,9 @@
 import type { ObservedServer } from '../../pool/index.ts'
 
-/** Shows all servers of all backends: -1 means all, and 4 means only servers. */
+/**
+ * The command that shows the statistics of all servers in all backends. `-1` means all, and `4` selects
+ * servers only.
+ */
 export const SHOW_STATISTICS = 'show stat -1 4 -1'
 
 /**
@@ -12,9 +15,9 @@ export const SHOW_STATISTICS = 'show stat -1 4 -1'
 const SINGLE_QUESTIONS_MAX = 200
 
 /**
- * Returns the `show stat` commands for the servers with these IP addresses. A query for all servers can
- * be expensive: the 14,000 lines of a large pool are 4 MB.
- * @param states the response to `show servers state`
+ * Returns the `show stat` commands that cover the servers with the given IP addresses. Querying all
+ * servers can be expensive, because the 14,000 lines of a large pool amount to 4 MB.
+ * @param states The response to `show servers state`.
  */
 export function showStatisticsOf(ips: ReadonlySet<string>, states: string): string[] {
   const commands: string[] = []
@@ -28,18 +31,25 @@ export function showStatisticsOf(ips: ReadonlySet<string>, states: string): stri
     : commands
 }
 
-/** For more backends, one query for all is faster. */
+/**
+ * The maximum number of backends that are queried one by one. With more backends, a single query for
+ * all of them is faster.
+ */
 const SINGLE_BACKENDS_MAX = 16
 
-/** Returns the `show stat` commands for the backends in these lines of `show servers state`. */
+/**
+ * Returns the `show stat` commands that cover the backends in `states`, which contains lines from
+ * `show servers state`.
+ */
 export function showBackendsOf(states: string, commandsMax = SINGLE_BACKENDS_MAX): string[] {
   const ids = [...new Set(states.match(/^\d+(?= )/gm))]
   return ids.length > commandsMax ? [SHOW_STATISTICS] : ids.map(id => showServer(id))
 }
 
 /**
- * Asks by id, because a frontend can have a backend's name. Without `#`, HAProxy would prefer a pool whose name is that number.
- * @param serverId default: all
+ * Returns the `show stat` command for one server, or for all servers of a backend if `serverId` is
+ * omitted. The backend is addressed by ID, because a frontend can have the same name. The `#` prevents
+ * HAProxy from choosing a pool whose name is that number.
  */
 function showServer(backendId: string, serverId = '-1'): string {
   return `show stat #${backendId} 4 ${serverId}`
@@ -48,18 +58,23 @@ function showServer(backendId: string, serverId = '-1'): string {
 /** A server in the response to `show stat`. Counters restart at 0 with each reload. */
 export type ServerStatistics = Readonly<ReturnType<typeof statisticsOf>>
 
-/** A row of `show stat`: returns the text in a column. Empty if there is no such column. */
+/**
+ * A row of `show stat`, as a function that returns the value in the named column. It returns an empty
+ * string if there is no such column.
+ */
 type StatRow = (column: string) => string
 
 /**
- * Reads `show stat` by column names, because newer versions have more columns. `read` gets one row after the
- * other, so the hundred cells of each row are not all in memory at once.
+ * Parses the response to `show stat`, and maps each row through `read`. Columns are accessed by name,
+ * because newer HAProxy versions have more columns. Rows are split one at a time, so that their hundred
+ * cells each aren't all in memory at once.
  */
 export function statRows<T>(csv: string, read: (row: StatRow) => T): T[] {
   const [head = '', ...rows] = csv.split('\n').filter(row => row !== '')
   const names = cellsOf(head.replace(/^# /, ''))
   const columns = new Map(names.map((name, index) => [name, index]))
-  const used = columns.get('-') // half of each row follows this column: the counters of HTTP/2 and TLS
+  // The half of each row after the `-` column is skipped. It holds the HTTP/2 and TLS counters.
+  const used = columns.get('-')
   return rows.map(row => {
     const cells = cellsOf(row, used)
     return read(column => cells[columns.get(column) ?? -1] ?? '')
@@ -67,10 +82,10 @@ export function statRows<T>(csv: string, read: (row: StatRow) => T): T[] {
 }
 
 export function parseStatistics(csv: string): ServerStatistics[] {
-  return statRows(csv, row => (row('type') === '2' ? [statisticsOf(row)] : [])).flat() // 2: a server
+  return statRows(csv, row => (row('type') === '2' ? [statisticsOf(row)] : [])).flat() // Type 2 is a server.
 }
 
-/** Reads the response to `show stat`. The keys are `backend/server`. */
+/** Parses the response to `show stat` into a map keyed by `backend/server`. */
 export function statisticsByServer(csv: string): Map<string, ServerStatistics> {
   return new Map(parseStatistics(csv).map(server => [`${server.backend}/${server.server}`, server]))
 }
@@ -78,10 +93,10 @@ export function statisticsByServer(csv: string): Map<string, ServerStatistics> {
 /** The counters of a backend in `show stat`. They restart at 0 with each reload. */
 export type BackendCounters = Readonly<ReturnType<typeof countersOf>>
 
-/** Shows all backends, without their servers. */
+/** The command that shows the statistics of all backends, without their servers. */
 export const SHOW_BACKENDS = 'show stat -1 2 -1'
 
-/** Reads the counters from the response to `show stat`. */
+/** Parses the backend counters from the response to `SHOW_BACKENDS`. */
 export function parseBackends(csv: string): BackendCounters[] {
   return statRows(csv, countersOf)
 }
@@ -92,53 +107,68 @@ function countersOf(row: StatRow) {
   const ended = count('stot') - count('scur')
   return {
     backend: row('pxname'),
-    /** Requests and tunnels that are open now, also requests that wait. In mode tcp: connections. */
+    /**
+     * The requests and tunnels that are currently open, including queued requests. In TCP mode, the
+     * open connections.
+     */
     open: count('scur'),
-    /** Servers that take new requests. */
+    /** The number of servers that accept new requests. */
     servers: count('act'),
-    /** Requests that have begun. In mode tcp: connections. */
+    /** The total number of requests that have started. In TCP mode, the number of connections. */
     requests: count('stot'),
-    /** Responses with 5xx, from a server or from HAProxy. In mode tcp: connections that no server took. */
+    /**
+     * The number of 5xx responses, whether from a server or from HAProxy. In TCP mode, the number of
+     * connections that no server accepted.
+     */
     errors: isHttp ? count('hrsp_5xx') : count('econ'),
-    /** Responses with 4xx. This includes the 400 that HAProxy counts for a client that has left. */
+    /**
+     * The number of 4xx responses. This includes the 400 that HAProxy counts when a client disconnects.
+     */
     clientErrors: count('hrsp_4xx'),
-    /** Requests that a rule of the backend has denied, or has sent to a tarpit. */
+    /** The number of requests that one of the backend's rules denied or sent to a tarpit. */
     denied: count('dreq'),
     /**
-     * Requests whose connection HAProxy has closed without a response. `show stat` has no column for
-     * them.
+     * The number of requests whose connection HAProxy closed without a response. It has to be
+     * calculated, because `show stat` has no column for it.
      */
     unanswered: isHttp ? ended - responsesIn(row) : 0,
     /**
-     * Answers from a server or from HAProxy. This includes the 400 that HAProxy may count for a client
-     * that has already left.
+     * The number of responses, whether from a server or from HAProxy. This includes the 400 that
+     * HAProxy may count when a client has already disconnected.
      */
     responses: isHttp ? responsesIn(row) : ended,
-    /** Requests whose client has left before the end of the response. */
+    /** The number of requests whose client disconnected before the response was complete. */
     clientAborts: isHttp ? count('cli_abrt') : 0,
     /**
-     * HAProxy's `eresp`. A response that breaks off counts both here and in `serverAborts`. Other
-     * failures count in only one of the two.
+     * HAProxy's `eresp` counter. A response that is cut off counts both here and in `serverAborts`,
+     * while other failures count in only one of the two.
      */
     responseErrors: count('eresp'),
     serverAborts: count('srv_abrt'),
-    /** Requests that wait now, because the servers have reached their `maxconn`. */
+    /** The requests that are currently queued, because the servers have reached their `maxconn`. */
     queued: count('qcur'),
-    /** Average time until the response began, ms, over the last 1024 requests. */
+    /** The average time until a response starts, in milliseconds, over the last 1024 requests. */
     responseMs: count('rtime'),
   }
 }
 
-/** The counters of a server in `show stat`. They restart at 0 with each reload, but not if a slot gets another address. */
+/**
+ * The counters of a server in `show stat`. They restart at 0 with each reload, but not when a slot gets
+ * a new address.
+ */
 export type ServerCounters = Readonly<ReturnType<typeof serverCountersOf>>
 
-/** A server in maintenance without a session. The groups are its backend, its name and its number of requests. */
+/**
+ * Matches the `show stat` row of a server that is in maintenance and has no sessions. Captures the
+ * backend, the server's name and its total number of requests.
+ */
 const RESTING_SERVER = /^([^,\n]+),([^,]+),0,\d*,0,\d*,\d*,(\d+),(?:\d*,){9}MAINT.*/gm
 
 /**
- * Reads the counters from the response to `SHOW_STATISTICS`.
- * @param before the last counters, by `backend/server`. A server that has rested in maintenance since then is
- *   left out. Most lines are such free slots, and reading them took a third of the time of a balancer with 30 pools
+ * Parses the server counters from the response to `SHOW_STATISTICS`.
+ * @param before The previous counters, keyed by `backend/server`. Servers that have been idle and in
+ *   maintenance since then are omitted from the result. Most rows are such free slots, and parsing them
+ *   took a third of the time on a load balancer with 30 pools.
  */
 export function parseServers(
   csv: string,
@@ -156,7 +186,10 @@ export function parseServers(
   return statRows(changed, serverCountersOf)
 }
 
-/** Removes the free slots from the response to `show stat`. @param isFree gets `backend/server` */
+/**
+ * Removes the rows of free slots from the response to `show stat`.
+ * @param isFree Returns true if the given `backend/server` is a free slot.
+ */
 export function withoutFreeSlots(csv: string, isFree: (server: string) => boolean): string {
   return csv.replace(RESTING_SERVER, (line, backend, server) =>
     isFree(`${backend}/${server}`) ? '' : line,
@@ -169,24 +202,28 @@ function serverCountersOf(row: StatRow) {
   return {
     backend: row('pxname'),
     server: row('svname'),
-    /** `ip:port`. Empty if HAProxy does not tell it. */
+    /** The server's `ip:port`, or an empty string if HAProxy doesn't report it. */
     address: row('addr'),
     status: row('status'),
     isHttp,
     isBackup: row('bck') === '1',
-    /** The server is up, but its last check has timed out. More such checks would take it out. */
+    /**
+     * True if the server is still up, but its last health check timed out. Further timeouts would take
+     * it out of rotation.
+     */
     isCheckLate: /^UP \d/.test(row('status')) && row('check_status').endsWith('L7TOUT'),
     open: count('scur'),
     queued: count('qcur'),
     maxconn: count('slim') || undefined,
     requests: count('stot'),
-    /** Responses that have begun. In mode tcp: connections. */
+    /** The number of responses that have started. In TCP mode, the number of connections. */
     responses: isHttp ? responsesIn(row) : count('stot'),
     errors: count('hrsp_5xx'),
     broken: count('eresp'),
     serverAborts: count('srv_abrt'),
     connectErrors: count('econ'),
-    // A request that is sent again to another server after a bad response counts as both.
+    // Take the maximum instead of the sum, because a request that is resent to another server after a
+    // bad response appears in both counters.
     retries: Math.max(count('wretr'), count('wredis')),
     clientAborts: count('cli_abrt'),
     downs: count('chkdown'),
@@ -200,17 +237,23 @@ function responsesIn(row: StatRow): number {
   return RESPONSE_COLUMNS.reduce((sum, column) => sum + numberIn(row(column)), 0)
 }
 
-/** The sessions of a server that are not waiting for its response. `show stat` has no counter for them. */
+/**
+ * The numbers of a server's sessions that are open for another reason than waiting for its response.
+ * `show stat` has no counters for these sessions.
+ */
 export interface LongSessions {
-  /** WebSockets, for example. */
+  /** Tunneled connections, such as WebSockets. */
   readonly tunnels: number
-  /** Responses that have begun, such as event streams and downloads. */
+  /** Responses that are still being sent, such as event streams and downloads. */
   readonly streams: number
   /** Requests whose body the client is still sending. */
   readonly uploads: number
 }
 
-/** HAProxy's analyser `AN_RES_HTTP_XFER_BODY`. It runs from the headers of a response to its end. */
+/**
+ * The bit of HAProxy's analyzer `AN_RES_HTTP_XFER_BODY`, which is active from a response's headers
+ * until the end of its body.
+ */
 const FORWARDS_BODY = 0x400_0000
 /**
  * HAProxy's flags that show that a request was received completely. Version 2.6 sets `CF_EOI` on the
@@ -221,19 +264,23 @@ const REQUEST_END = { channel: 0x4000_0000, client: 0x2 }
 /** A line in the response to `show sess`. */
 export interface Session {
   readonly id: string
-  /** The address that has opened the connection. */
+  /** The IP address that opened the connection. */
   readonly client: string
-  /** `backend/server` */
+  /** The server that handles the session, as `backend/server`. */
   readonly server: string
   /** Undefined while the request waits for its response. */
   readonly kind: keyof LongSessions | undefined
-  /** True if the server has read all that has come of an upload, or the client does not take more of a response. */
+  /**
+   * True if the client is holding up the session: either the server has read everything that was
+   * uploaded so far, or the client isn't accepting more of the response.
+   */
   readonly waitsForClient: boolean
 }
 
 /**
- * Reads the response to `show sess`. In a tunnel, HAProxy analyses neither direction any more (`an=00h`; seen in
- * versions 2.6 and 3.2). All sessions in mode tcp look like tunnels.
+ * Parses the response to `show sess`. A session counts as a tunnel if HAProxy no longer analyzes either
+ * direction (`an=00h`, observed in versions 2.6 and 3.2). All sessions in TCP mode therefore look like
+ * tunnels.
  */
 export function parseSessions(sessions: string): Session[] {
   const lines = sessions.matchAll(
@@ -245,7 +292,8 @@ export function parseSessions(sessions: string): Session[] {
       const session = { id, client, server: `${backend}/${name}` }
       if (request === '00' && response === '00')
         return { kind: 'tunnels', waitsForClient: false, ...session }
-      // A write timer runs while data waits. Version 2.6 shows it on the channel, and later ones on its consumer.
+      // A running write timer shows that data is waiting to be sent. HAProxy 2.6 reports the timer on
+      // the channel, and later versions on the channel's consumer.
       if (has(response, FORWARDS_BODY))
         return {
           kind: 'streams',
@@ -273,16 +321,20 @@ export function parseLongSessions(sessions: string): Map<string, LongSessions> {
   return found
 }
 
-/** Counts running and waiting requests and tunnels. */
+/** Counts a server's requests and tunnels that are in progress or queued. */
 export function sessionsOn(server: ServerStatistics | undefined): number {
   return server === undefined ? 0 : server.traffic.sessions + server.traffic.queued
 }
 
-/** Adds the sessions in the response to `show stat` to the servers. The keys are `backend/server`. */
+/**
+ * Adds the session counts from the response to `show stat` to the entries of `servers`, which are keyed
+ * by `backend/server`.
+ */
 export function addStatistics(servers: Map<string, ObservedServer>, stat: string): void {
   for (const [key, found] of statisticsByServer(stat)) {
     const server = servers.get(key)
-    // The spread is last, because V8 would give each object that begins with one a class of its own.
+    // The spread comes last, because V8 would create a separate hidden class for each object literal
+    // that starts with a spread.
     if (server !== undefined) servers.set(key, { sessions: sessionsOn(found), ...server })
   }
 }
@@ -293,27 +345,33 @@ function statisticsOf(row: StatRow) {
     backend: row('pxname'),
     /** For example `slot1`, or a member's name. */
     server: row('svname'),
-    /** `ip:port`. Undefined if HAProxy does not tell it. */
+    /** The server's `ip:port`, or undefined if HAProxy doesn't report it. */
     address: row('addr') === '' ? undefined : row('addr'),
     /** For example `UP`, `DOWN 1/2`, `MAINT`, `DRAIN` or `no check`. */
     status: row('status'),
     weight: numberIn(row('weight')),
-    /** Time since the last change between UP and DOWN, ms. Undefined if there was none. */
+    /**
+     * The time since the server last changed between UP and DOWN, in milliseconds. Undefined if it
+     * never changed.
+     */
     statusAgeMs: millisecondsIn(row('lastchg')),
     check: checkOf(row),
     traffic: trafficOf(row),
   }
 }
 
-/** The `check_duration` of a result that does not come from a check. It is -1 as an unsigned number. */
+/**
+ * The `check_duration` that HAProxy reports for a result that didn't come from a health check. It is -1
+ * as an unsigned 64-bit integer.
+ */
 const NO_DURATION = '18446744073709551615'
 
 function checkOf(row: StatRow) {
   const [code, tookMs] = [row('check_code'), row('check_duration')]
   return {
     /** HAProxy's name for the result, such as `L7OK`. Empty before the first check. */
-    status: row('check_status').replace(/^\* /, ''), // `* ` means: a check is running
-    /** The HTTP status of the response. Undefined without one. */
+    status: row('check_status').replace(/^\* /, ''), // The prefix `* ` means that a check is in progress.
+    /** The HTTP status of the check's response, or undefined if there was no HTTP response. */
     code: code === '' ? undefined : numberIn(code),
     tookMs: tookMs === '' || tookMs === NO_DURATION ? undefined : numberIn(tookMs),
     /** HAProxy's message, for example `Connection refused`. */
@@ -324,9 +382,9 @@ function checkOf(row: StatRow) {
 
 function trafficOf(row: StatRow) {
   return {
-    /** Number of running requests. */
+    /** The number of requests in progress. */
     sessions: numberIn(row('scur')),
-    /** Number of waiting requests that only this server can take. */
+    /** The number of queued requests that only this server can handle. */
     queued: numberIn(row('qcur')),
     /** New sessions in the last second. */
     perSecond: numberIn(row('rate')),
@@ -336,11 +394,11 @@ function trafficOf(row: StatRow) {
     responseErrors: numberIn(row('eresp')),
     retries: numberIn(row('wretr')),
     redispatches: numberIn(row('wredis')),
-    /** Time since the last request, ms. Undefined if there was none. */
+    /** The time since the last request, in milliseconds. Undefined if there was no request. */
     quietMs: millisecondsIn(row('lastsess')),
-    /** Average time until the response began, ms, over the last 1024 requests. */
+    /** The average time until a response starts, in milliseconds, over the last 1024 requests. */
     responseMs: numberIn(row('rtime')),
-    /** Average time of the whole session, ms, over the last 1024 requests. */
+    /** The average duration of a whole session, in milliseconds, over the last 1024 requests. */
     totalMs: numberIn(row('ttime')),
   }
 }
@@ -354,26 +412,38 @@ function cellsOf(row: string, countMax?: number): string[] {
   )
 }
 
-/** Returns 0 for an empty or negative cell. */
+/** Parses a numeric cell. Returns 0 if the cell is empty, negative or not a number. */
 function numberIn(text: string): number {
   const value = Number(text)
   return Number.isFinite(value) && value >= 0 ? value : 0
 }
 
-/** Converts seconds to milliseconds. HAProxy writes -1 if nothing has happened yet. */
+/**
+ * Converts a cell in seconds to milliseconds. Returns undefined for -1, which HAProxy reports if the
+ * event hasn't happened yet.
+ */
 function millisecondsIn(text: string): number | undefined {
   return /^\d{1,12}$/.test(text) ? Number(text) * 1000 : undefined
 }
 
-/** An entry in the response to `show table`: one visitor's address, or one IPv6 network. */
+/**
+ * An entry in the response to `show table`, which describes one client: an IPv4 address or an IPv6
+ * network.
+ */
 export interface Visitor {
   readonly address: string
   readonly connections: number
-  /** Requests in the last minute that came with `X-Forwarded-For`, although the address is not trusted. */
+  /**
+   * The number of requests in the last minute that had an `X-Forwarded-For` header, although the
+   * address isn't a trusted proxy.
+   */
   readonly forwarded: number
 }
 
-/** Reads the response to `show table`. `counterOf` returns a counter of a row, such as `gpc0`, or 0. */
+/**
+ * Parses the response to `show table`. Each row's `counterOf` returns the value of a counter such as
+ * `gpc0`, or 0 if the row has no such counter.
+ */
 export function tableRows(table: string): { key: string; counterOf: (name: string) => number }[] {
   return [...table.matchAll(/ key=(?:::ffff:)?(\S+)( .*)/g)].map(([, key = '', data = '']) => ({
     key,

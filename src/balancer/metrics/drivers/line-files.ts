@@ -10,15 +10,15 @@ interface Limits {
 }
 
 /**
- * Keeps the newest lines in two rotating files. When the current file reaches a limit, it replaces the
- * `.old` file. There is no fsync: a killed agent loses no line, and a power failure loses only the last
- * lines.
+ * Stores the most recent lines in two rotating files. When the current file reaches a limit, it
+ * replaces the `.old` file. There is no fsync, so a power failure can lose the last few lines, but
+ * killing the agent loses none.
  */
 export class LineFiles {
   readonly #paths: { readonly new: string; readonly old: string }
   readonly #limits: Limits
   readonly #jobs = new JobQueue()
-  /** The size of the new file. Undefined until it has been read. */
+  /** The size of the current file, or undefined until it has been measured. */
   #size: { lines: number; bytes: number } | undefined
 
   constructor(path: string, limits: Limits) {
@@ -27,8 +27,8 @@ export class LineFiles {
   }
 
   /**
-   * Appends a line, and first rotates the files if needed.
-   * @throws the system's error. The line is then lost
+   * Appends a line, rotating the files first if necessary.
+   * @throws The file system error if writing fails, in which case the line is lost.
    */
   append(line: string): Promise<void> {
     return this.#jobs.run(async () => {
@@ -38,7 +38,7 @@ export class LineFiles {
         Object.assign(size, { lines: 0, bytes: 0 })
       }
       if (size.lines === 0) await makeDirectory(dirname(this.#paths.new), 0o700)
-      // The newline comes first, so that half a line from a full disk does not spoil the next one.
+      // Write the newline first, so that a partial line left by a full disk doesn't corrupt this line.
       await appendFile(this.#paths.new, `\n${line}`, { mode: 0o600 })
       size.lines++
       size.bytes += Buffer.byteLength(line) + 1
@@ -46,9 +46,9 @@ export class LineFiles {
   }
 
   /**
-   * Calls `onLine` for each line that was appended before this call, the oldest first. Does not block
-   * the agent's other work.
-   * @throws the system's error
+   * Calls `onLine` for each line that was appended before this call, oldest first. The files are
+   * streamed, so the agent's other work isn't blocked.
+   * @throws The file system error if reading fails.
    */
   read(onLine: (line: string) => void): Promise<void> {
     return this.#jobs.run(async () => {

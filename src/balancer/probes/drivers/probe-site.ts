@@ -1,4 +1,4 @@
-/** Requests a site as a user does. */
+/** Sends requests to a site in the same way as a user would. */
 import { randomUUID } from 'node:crypto'
 import { lookup } from 'node:dns/promises'
 import { get as getHttp, STATUS_CODES } from 'node:http'
@@ -11,18 +11,30 @@ import { followRedirects, type ResponseHead } from '../redirects.ts'
 import { MARK } from '../routes.ts'
 
 export interface ProbeOptions {
-  /** True asks only HAProxy, because a request for the page would wake a service that sleeps. */
+  /**
+   * True if requesting the page could wake a sleeping service. In that case, the probe requests only a
+   * path to which HAProxy responds itself.
+   */
   readonly mayWake?: boolean
-  /** The URLs of the application's sites. Redirects to these are followed, and so are those within the probed name. */
+  /**
+   * The URLs of the application's sites. A probe follows redirects to these sites, as well as redirects
+   * within the probed domain.
+   */
   readonly sites?: readonly { readonly url: string; readonly mayWake: boolean }[]
   readonly signal?: AbortSignal | undefined
 }
 
-/** A request for a pool without servers waits for 10 s. A body is read briefly, so that HAProxy doesn't log an abort. */
+/**
+ * The probe's timeouts. The response timeout must allow for the 10 s that a request waits if its pool
+ * has no servers. The body is read briefly, so that HAProxy doesn't log an aborted request.
+ */
 const TIMEOUT_MS = { connect: 5_000, response: 15_000, body: 1_000, all: 30_000 }
 const BODY_BYTES_MAX = 2 ** 20
 const ADDRESSES_MAX = 8
-/** The site may have a private authority that only browsers know, or may ask for a client's certificate. */
+/**
+ * Matches the TLS errors that don't prove that a site is broken. The site may use a private certificate
+ * authority that only its users' browsers trust, or may require a client certificate.
+ */
 const UNTRUSTED = /UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)|SELF_SIGNED_CERT_IN_CHAIN|CERTIFICATE_REQUIRED/
 
 type End = Pick<Probe, 'outcome' | 'result' | 'status'>
@@ -43,7 +55,10 @@ class NoResponseError extends Error {
   }
 }
 
-/** Requests a URL at each address of its name, past any cache. Give the result to `judgeProbes`. Never rejects. */
+/**
+ * Requests a URL from each IP address that its domain resolves to, bypassing caches. Pass the result to
+ * `judgeProbes`. Never rejects.
+ */
 export async function probeSite(url: string, options: ProbeOptions = {}): Promise<Probe[]> {
   let ips: string[]
   try {
@@ -58,8 +73,10 @@ export async function probeSite(url: string, options: ProbeOptions = {}): Promis
 }
 
 /**
- * Either of two marks proves that a load balancer saw the probe. One is the page's request ID. A CDN can replace that,
- * so a second request has a random path, which HAProxy answers itself.
+ * Probes a site at one IP address. The result includes up to two `marks`, either of which proves that a
+ * load balancer saw the probe if it appears in the access log. One mark is the page's request ID.
+ * Because a CDN can replace that ID, a second request goes to a random path to which HAProxy responds
+ * itself.
  */
 async function probeAt(site: string, ip: string, { mayWake, sites = [], signal: given }: ProbeOptions) {
   const signal = AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS.all), ...(given ? [given] : [])])
@@ -83,7 +100,9 @@ async function probeAt(site: string, ip: string, { mayWake, sites = [], signal: 
   const [end] = await Promise.all([
     followRedirects(first, send, follows).then(
       async last => {
-        // An API may answer 400 for `/` alone, and a WebSocket server answers it with this header (RFC 6455, 4.2.2).
+        // A 400 doesn't prove that the site is broken. A WebSocket server responds with 400 and this
+        // header (RFC 6455, 4.2.2), and an API may respond with 400 only for `/`, so a second path is
+        // tried.
         if (last.status !== 400 || last.headers['sec-websocket-version']) return describe(last, first)
         const other = await send(new URL(random, first), '').catch(() => undefined)
         return other?.status === 400 ? REFUSES_ALL : describe(last, first)
@@ -100,7 +119,11 @@ async function probeAt(site: string, ip: string, { mayWake, sites = [], signal: 
   return ids.length === 0 ? end : { ...end, marks }
 }
 
-/** @param ip default: any address of the name. @throws NoResponseError */
+/**
+ * Sends a GET request, and returns the response's status and headers.
+ * @param ip The address to connect to. Defaults to any address of the URL's domain.
+ * @throws NoResponseError
+ */
 function request(url: URL, ip: string | undefined, cookie: string, signal: AbortSignal) {
   return new Promise<ResponseHead>((resolve, reject) => {
     let isConnected = false
@@ -157,7 +180,8 @@ function describe(last: Awaited<ReturnType<typeof followRedirects>>, first: URL)
   const target = status >= 300 && status < 400 ? URL.parse(headers.location ?? '', url.href) : null
   if (target !== null && isOnUsersMachine(target) && target.hostname !== first.hostname)
     return { status, outcome: 'bad', result: `${status}, which sends users to ${target.host}` }
-  // With that header, Cloudflare only wants to see a browser.
+  // A response with `cf-mitigated` is only Cloudflare's browser challenge, so it doesn't count as an
+  // error.
   const isGood = status < 500 || headers['cf-mitigated'] !== undefined
   const place = url.host + url.pathname === first.host + first.pathname ? '' : ` at ${url.pathname}`
   const result = `${status} ${STATUS_CODES[status] ?? ''}`.trim() + place

@@ -6,7 +6,10 @@ import type { Entries } from '../registry.ts'
 import { followRegistry } from '../registry-provider.ts'
 import { readOutput } from './drivers/read-output.ts'
 
-/** Lists the targets that a command prints, in the format of the provider `file`. */
+/**
+ * Starts a provider that periodically runs a command, and reads the servers from its output. The format
+ * is the same as for the `file` provider.
+ */
 export function startCommandProvider(
   { run, interval, timeout }: NonNullable<From['command']>,
   context: PoolContext,
@@ -17,7 +20,7 @@ export function startCommandProvider(
   let dueMs = 0
   async function* watch(signal: AbortSignal): AsyncGenerator<Entries> {
     for (;;) {
-      // The pause also follows a failure, because the API of a cloud counts the calls.
+      // Wait for the interval after a failure too, because cloud APIs limit the number of calls.
       await sleep(clock, dueMs - clock.nowMs(), signal)
       const output = await readOutput(call, clock, signal).finally(() => {
         dueMs = clock.nowMs() + interval
@@ -28,7 +31,7 @@ export function startCommandProvider(
       yield { entries: targets.map(target => ({ ...target, state: 'ready' })), refused, ignored }
     }
   }
-  // The command line is not shown, because it may have a token.
+  // The list's name doesn't include the command line, because that may contain a token.
   return followRegistry(
     { provider: 'command', list: 'the output of from.command', watch },
     context,

@@ -15,13 +15,14 @@ import type { RegistryAccess } from '../provider.ts'
 const PORT = 8500
 
 /**
- * Returns the connection settings for Consul. Each call reads the token and the certificates again.
- * @throws an error with a message for the operator
+ * Returns the connection settings for Consul. The token and the certificates are read again on every
+ * call.
+ * @throws An error whose message is meant for the operator.
  */
 export async function connectToConsul({ settings, env }: RegistryAccess): Promise<Connection> {
   const given = settings.consul ?? {}
   const needsTls = readFlag(env, 'CONSUL_HTTP_SSL') === true
-  // In Consul, `CONSUL_HTTP_SSL` beats `http://`.
+  // As in Consul's own CLI, `CONSUL_HTTP_SSL` takes precedence over an `http://` prefix.
   const fromEnv = env['CONSUL_HTTP_ADDR']?.replace(/^http:/, needsTls ? 'https:' : 'http:')
   const endpoints = (given.address ?? [fromEnv ?? '127.0.0.1']).map(address =>
     toEndpoint(address, PORT, needsTls || asksForTls(given)),

@@ -1,4 +1,7 @@
-/** The provider `consul`: the instances of one service in Consul's catalog, with their health. */
+/**
+ * The `consul` provider, which lists the instances of one service in Consul's catalog, together with
+ * their health.
+ */
 import { HttpClient, StatusError } from '../../../base/outbound/index.ts'
 import type { From } from '../../pool/schema.ts'
 import { AnyList, blockingQuery, type ListResponse } from '../drivers/blocking-query.ts'
@@ -14,8 +17,8 @@ import { ConsulInstance } from './health.ts'
 type Wish = NonNullable<From['consul']>
 
 /**
- * The time limit for asking Consul why instances have disappeared. The new server list is delayed by up
- * to this time, which is shorter than a usual `shutdown_delay` in Nomad.
+ * The timeout for asking Consul why instances disappeared. The new server list can be delayed by this
+ * long, so the timeout is shorter than a typical `shutdown_delay` in Nomad.
  */
 const LOOKUP_MS_MAX = 1_500
 const NODES_MAX = 64
@@ -24,8 +27,8 @@ export const startConsulProvider: StartProvider<Wish> = (wish, context, scope) =
   followRegistry(new ConsulRegistry(wish, context), context, scope)
 
 /**
- * Lists the instances of a Consul service. It never uses Consul's `stale` mode: a Consul server that is
- * cut off would then return an old list, without any warning.
+ * Lists the instances of a Consul service. It never uses Consul's `stale` mode, because a Consul server
+ * that is cut off by a network partition would then silently return an outdated list.
  */
 class ConsulRegistry implements Registry {
   readonly provider = 'consul'
@@ -34,9 +37,9 @@ class ConsulRegistry implements Registry {
   readonly #wish: Wish
   readonly #client: HttpClient
   readonly #port: number
-  /** The instances of the last list. */
+  /** The instances in the previous list. */
   #listed: readonly ConsulInstance[] = []
-  /** The `host:port` of the servers that were last in traffic. */
+  /** The `host:port` of the servers that were most recently in rotation. */
   #served: ReadonlySet<string>
 
   constructor(wish: Wish, context: PoolContext) {
@@ -55,7 +58,8 @@ class ConsulRegistry implements Registry {
 
   async *watch(signal: AbortSignal): AsyncGenerator<Entries> {
     const { service, datacenter: dc } = this.#wish
-    // With `passing`, a drain would look like a removal.
+    // Don't use Consul's `passing` filter, because a draining instance would then look as if it had
+    // been removed.
     const request = { path: `/v1/health/service/${encodeURIComponent(service)}`, query: { dc }, signal }
     try {
       for await (const response of blockingQuery(this.#client, request, 'x-consul-index'))
@@ -74,11 +78,13 @@ class ConsulRegistry implements Registry {
     const untagged = without(without(this.#listed, listed), gone)
     this.#listed = listed
     const isScaledToZero = items.length === 0 && (await this.workload?.isScaledToZero(signal)) === true
-    // A token that has lost its right gets an empty list, too.
+    // An empty list isn't trusted, because Consul also returns one if the token has lost its
+    // permissions.
     const isTrusted = isScaledToZero || (isNewer && items.length > 0)
     const stopped = isTrusted ? await this.#stoppedOf(gone, signal) : []
     const rights = `the token lacks ${this.#rights()}`
-    const isFiltered = headers['x-consul-results-filtered-by-acls'] === 'true' // since Consul 1.11
+    // Consul sends this header since version 1.11.
+    const isFiltered = headers['x-consul-results-filtered-by-acls'] === 'true'
     const unknown = isFiltered ? rights : `nothing has registered it, or ${rights}`
     const whyEmpty = all.length > 0 ? 'no instance has all the tags in from.consul.tags' : unknown
     return stepsTo({ entries: this.#withLastResort(listed), refused, whyEmpty, isScaledToZero }, [
@@ -88,9 +94,9 @@ class ConsulRegistry implements Registry {
   }
 
   /**
-   * Returns the instances in `gone` that Nomad is stopping. Nomad deregisters an instance just before it
-   * stops it, and never drains it. But instances also disappear when the Consul agent of their node
-   * leaves. So an instance counts as stopped only if its node is still in Consul.
+   * Returns the instances in `gone` that Nomad is stopping. Nomad deregisters an instance just before
+   * stopping it, and never drains it. Instances also disappear when their node's Consul agent leaves,
+   * so an instance counts as stopped only if its node is still registered in Consul.
    */
   async #stoppedOf(gone: readonly ConsulInstance[], signal: AbortSignal): Promise<ConsulInstance[]> {
     const ofNomad = gone.filter(({ isOfNomad }) => isOfNomad)
@@ -107,10 +113,10 @@ class ConsulRegistry implements Registry {
   }
 
   /**
-   * Returns the entries, and keeps a restart of Consul from draining the whole pool. After a restart,
-   * all checks are critical until they have run. So while no instance is ready, the instances that last
-   * had traffic keep it, with the state `lost`. An instance whose check has really run and failed is not
-   * kept.
+   * Converts the instances to entries, and prevents a restart of Consul from draining the whole pool.
+   * After a restart, all checks are critical until they have run. So while no instance is ready, the
+   * instances that were last in rotation stay in rotation with the state `lost`, unless their check has
+   * actually run and failed.
    */
   #withLastResort(listed: readonly ConsulInstance[]): readonly Entry[] {
     const serving = listed.filter(({ state }) => state !== 'draining')

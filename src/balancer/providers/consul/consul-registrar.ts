@@ -1,7 +1,7 @@
 /**
  * Registers services with a Consul agent. An entry belongs to the Consul agent at which it was
- * registered. So the registrar keeps using one address as long as that address works. After it has
- * switched to another address, it deletes its entries at the other addresses.
+ * registered, so the registrar keeps using the same Consul address for as long as it works. After
+ * switching to another address, the registrar deletes its entries at the other addresses.
  */
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
@@ -17,7 +17,10 @@ import {
 } from '../registrar.ts'
 import { connectToConsul } from './connection.ts'
 
-/** The time limit for a response. Consul's agent answers from its memory, also without a leader. */
+/**
+ * The time limit for a response. It can be short because the Consul agent responds from memory, even if
+ * Consul has no leader.
+ */
 const RESPONSE_MS = 3_000
 /**
  * Consul deletes an entry that has been critical for this long, such as the entry of a dead host. One
@@ -25,14 +28,14 @@ const RESPONSE_MS = 3_000
  */
 const DELETE_AFTER = '1m'
 /**
- * The reason that Muster gives for maintenance mode. It distinguishes a drain from an operator's
- * maintenance.
+ * The reason that Muster passes to Consul when it enables maintenance mode. It lets Muster tell its own
+ * drains apart from maintenance that an operator started.
  */
 const DRAIN_REASON = 'Muster drains it'
 /**
- * A key in an entry's `Meta`. Its value is the Consul address through which the entry was registered.
- * Two addresses may lead to the same Consul agent, so the cleanup of an old address needs this value to
- * spare the current entries.
+ * The key in an entry's `Meta` that records the Consul address through which the entry was registered.
+ * Two addresses may reach the same Consul agent, so without this value, cleaning up an old address
+ * could delete the current entries.
  */
 const VIA = 'muster-via'
 
@@ -47,7 +50,10 @@ const Service = z.object({
 const Services = z.record(z.string(), Service.optional().catch(undefined))
 const Checks = z.record(z.string(), z.object({ Status: z.string(), Notes: z.string().optional() }))
 
-/** Sends a request to one Consul agent. @param path the part of the path after `/v1/agent/` */
+/**
+ * Sends a request to one Consul agent.
+ * @param path the part of the path after `/v1/agent/`
+ */
 type Ask = <T>(method: string, path: string, schema: z.ZodType<T>, more?: object) => Promise<T>
 
 export const createConsulRegistrar: CreateRegistrar = (place, context) =>
@@ -61,7 +67,7 @@ class ConsulRegistrar implements Registrar {
   #current: string | undefined
   /** The Consul addresses at which this host's old entries have been deleted. */
   readonly #clean = new Set<string>()
-  /** The addresses whose entries are being deleted. */
+  /** The Consul addresses at which this host's old entries are currently being deleted. */
   readonly #cleaning = new Map<string, AbortController>()
   #renewedAtMs = Number.NEGATIVE_INFINITY
 
@@ -142,7 +148,7 @@ class ConsulRegistrar implements Registrar {
           await ask('PUT', `service/deregister/${encodeURIComponent(id)}`, z.unknown())
       if (!cleaning.signal.aborted) this.#clean.add(name)
     } catch {
-      // The entries expire anyway.
+      // Ignore the failure, because Consul eventually deletes entries that aren't renewed.
     }
     this.#cleaning.delete(name)
   }

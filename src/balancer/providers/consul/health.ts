@@ -1,4 +1,4 @@
-/** Reads one entry of Consul's `/v1/health/service`. Pure. */
+/** Parses one entry of the response from Consul's `/v1/health/service`. This file does no I/O. */
 import * as z from 'zod'
 import { quoteLine } from '../../../base/tools/index.ts'
 import type { Entry } from '../registry.ts'
@@ -46,8 +46,8 @@ export const ConsulInstance = z
       node: Node.Node,
       isOfNomad: Service.ID.startsWith('_nomad-task-'),
       /**
-       * True if checks are failing, but none of them has ever passed. Each check starts as critical,
-       * also after a restart of Consul.
+       * True if some checks are failing, but only because they haven't passed for the first time yet.
+       * Every check starts out as critical, including after a restart of Consul.
        */
       isUnchecked: failing.length > 0 && failing.every(isNew),
     }

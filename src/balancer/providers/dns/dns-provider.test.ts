@@ -8,10 +8,16 @@ import { startDnsProvider } from './dns-provider.ts'
 
 const SRV = 33
 const QUESTION_NAME = [0xc0, 12]
-/** RFC 2782 forbids a compressed name here, and the resolver of Node 24 refuses one. */
+/**
+ * The SRV target, uncompressed. RFC 2782 forbids name compression here, and Node 24's resolver rejects
+ * it.
+ */
 const TARGET = [...Buffer.from('\x03web\x04test\0')]
 
-/** Answers with `count` ports of one target, or with `count` addresses. */
+/**
+ * Builds a DNS response with `count` records: ports of one target for an SRV query, and IP addresses
+ * otherwise.
+ */
 function responseTo(query: Buffer, count: number): Buffer {
   const question = query.subarray(12, query.indexOf(0, 12) + 5)
   const type = question.readUInt16BE(question.length - 4)

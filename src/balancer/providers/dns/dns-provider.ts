@@ -16,7 +16,9 @@ import { searchNames } from './search.ts'
 
 type DnsFrom = NonNullable<From['dns']>
 
-/** The longest time for which the addresses of an SRV target are cached, even if their TTL is longer. */
+/**
+ * The longest time for which the addresses of an SRV target are cached, even if their TTL is longer.
+ */
 const TARGET_MS_MAX = 30_000
 const LOOKUPS_MAX = 8
 /**
@@ -24,7 +26,7 @@ const LOOKUPS_MAX = 8
  */
 const NAME_LENGTH_MAX = 48
 
-/** Lists the addresses of a name, or the targets of its SRV records. */
+/** Starts a provider that lists the addresses of a DNS name, or the targets of its SRV records. */
 export function startDnsProvider(from: DnsFrom, context: PoolContext, scope: Scope): Promise<Provider> {
   return followRegistry(new DnsRegistry(from, context), context, scope)
 }
@@ -72,7 +74,10 @@ class DnsRegistry implements Registry {
     return { entries: [], whyEmpty: `there is no ${this.#from.type ?? 'A or AAAA'} record` }
   }
 
-  /** @returns undefined if the name has no such record */
+  /**
+   * Queries the records of `name` and converts them to entries.
+   * @returns undefined if the name has no records of the configured type
+   */
   async #ask(name: string, servers: NameServers): Promise<Entries | undefined> {
     const { type, port } = this.#from
     if (type === 'SRV') {
@@ -97,7 +102,8 @@ class DnsRegistry implements Registry {
           name: `${name.length > NAME_LENGTH_MAX ? name.split('.', 1)[0] : name}:${port}`,
           host,
           port,
-          // In RFC 2782, 0 is the lowest weight, and no drain.
+          // In RFC 2782, a weight of 0 is just the lowest weight. Raise it to 1 so that the server
+          // isn't drained.
           weight: Math.max(1, weight),
           state: 'ready',
           isBackup: priority > first,
@@ -109,9 +115,9 @@ class DnsRegistry implements Registry {
 
   /**
    * Resolves the SRV targets to addresses. If a lookup fails, the target keeps its previous addresses.
-   * @returns an error text for each target that has no address
-   * @throws if there would be too many entries. Each record is multiplied by the addresses of its
-   *   target, so two answers can stand for millions
+   * @returns an error message for each target that has no address
+   * @throws if there would be too many entries. Each SRV record yields one entry per address of its
+   *   target, so two DNS responses can expand to millions of entries.
    */
   async #lookUp(records: readonly SrvRecord[], servers: NameServers): Promise<string[]> {
     const { clock } = this.#context
@@ -133,7 +139,9 @@ class DnsRegistry implements Registry {
         })
         return undefined
       } catch (failure) {
-        // After a restart of the agent, the saved list has this target. A list without it would drain it.
+        // Right after the agent restarts, no addresses are cached, but the saved server list may
+        // include this target. Fail the whole lookup, because a list without the target would drain its
+        // servers.
         if (before.size === 0 && this.#context.lastServers.length > 0) throw failure
         return known === undefined ? messageOf(failure) : undefined
       }

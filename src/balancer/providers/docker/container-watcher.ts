@@ -48,18 +48,24 @@ import {
   swarmServiceOf,
 } from './found-container.ts'
 
-/** The longest pause between two listings of the containers. A listing finds the changes that no event has reported. */
+/**
+ * The longest interval between two listings of the containers. Listing them periodically catches
+ * changes for which no Docker event arrived.
+ */
 const LOOK_AT_LEAST_EVERY_MS = 60_000
 /**
- * The pause before the containers are listed again, after an event or a failed request to the engine.
+ * The delay before the containers are listed again, after an event or after a failed request to Docker.
  */
 const RETRY_MS = 1_000
-/** The first pause between listings while a container is not ready. It grows up to `UNREADY_MS_MAX`. */
+/**
+ * The initial interval between listings while a container is not ready. The interval grows up to
+ * `UNREADY_MS_MAX`.
+ */
 const UNREADY_MS_MIN = 100
 const UNREADY_MS_MAX = 3_000
 /**
- * The time that a new container gets to open its port. After that, a silent port is reported as a
- * problem. Most applications listen within this time.
+ * How long a new container may take to open its port before the closed port is reported as a problem.
+ * Most applications start listening within this time.
  */
 const START_MS = 10_000
 const LIST_MS_MAX = 10_000
@@ -82,8 +88,8 @@ const EVENTS = [
 ]
 
 /**
- * Starts to watch the containers of this host. Resolves when it is known which of them are ready, or
- * after one second at the latest.
+ * Starts watching the containers on this host. Resolves once the watcher knows which containers are
+ * ready, or after one second at the latest.
  */
 export async function watchContainers(
   {
@@ -105,9 +111,9 @@ export async function watchContainers(
 }
 
 /**
- * Watches the containers on this host that Muster has not started, for example those from `docker run`.
- * Their labels say which requests they should get. While the engine does not answer, the last known
- * containers are kept.
+ * Watches the containers on this host that Muster didn't start, such as those started with
+ * `docker run`. Their labels say which requests they should receive. While Docker isn't responding, the
+ * watcher keeps the last known list of containers.
  */
 export class ContainerWatcher {
   readonly #engine: DockerClient
@@ -122,9 +128,11 @@ export class ContainerWatcher {
   /** The containers with labels from the last listing, oldest first. */
   #found: readonly FoundContainer[] = []
   #hasLooked = false
-  /** The running containers, by id. */
+  /** The readiness state of each running container, by container ID. */
   readonly #runs = new Map<string, Run>()
-  /** The ids of containers that have died. The engine may still list them as running for a second. */
+  /**
+   * The IDs of containers that have exited. Docker may still list them as running for another second.
+   */
   readonly #dying = new Set<string>()
   #lastState = ''
   #problem: string | undefined
@@ -176,8 +184,8 @@ export class ContainerWatcher {
   }
 
   /**
-   * Returns the ready servers that only this host can reach, for its own balancer. Returns undefined if the
-   * engine has not answered yet.
+   * Returns the ready servers that only this host can reach, for use by the load balancer on this host.
+   * Returns undefined if Docker hasn't responded yet.
    * @param host the name of this node
    */
   localServers(host: string): WantedServer[] | undefined {
@@ -198,8 +206,8 @@ export class ContainerWatcher {
   }
 
   /**
-   * Returns the routes of all containers, or undefined if the engine has not answered yet. The routes of
-   * stopped containers are included, so that their requests wait for the next start.
+   * Returns the routes of all containers, or undefined if Docker hasn't responded yet. The routes of
+   * stopped containers are included, so that requests wait for the container to start again.
    */
   routes(): RouteGroup[] | undefined {
     return this.#hasLooked ? routeGroupsOf(this.#found) : undefined
@@ -208,7 +216,7 @@ export class ContainerWatcher {
   /**
    * Describes each container that has labels, with its routes. If a container gets no requests, the
    * description says why.
-   * @param isForOthers true to describe the containers as the balancers of other hosts see them
+   * @param isForOthers true to describe the containers as load balancers on other hosts see them
    */
   containers(isForOthers = false): LabeledContainer[] {
     return this.#found
@@ -217,14 +225,16 @@ export class ContainerWatcher {
   }
 
   /**
-   * Returns the routes and containers for the balancers of other hosts. Returns
-   * undefined if the engine has not answered yet.
+   * Returns the document that describes this host's routes and containers to load balancers on other
+   * hosts, with a hash of its contents as the version. Returns undefined if Docker hasn't responded
+   * yet.
    */
   forOtherHosts(): { readonly version: string; readonly document: HostContainers } | undefined {
     if (!this.#hasLooked) return undefined
     const routes = routeGroupsOf(this.#found.map(seenFromOutside))
     const document = { routes, containers: this.containers(true) }
-    // The output of a check can differ at each run. That is not worth a new version.
+    // Leave the output of health checks out of the hash, because it can differ on every run and would
+    // keep changing the version.
     const text = JSON.stringify(document, (key, value: unknown) =>
       key === 'output' ? Boolean(value) : value,
     )
@@ -242,9 +252,12 @@ export class ContainerWatcher {
     return [{ code: 'containers-unseen', problem: this.#problem }, ...aboutLabels]
   }
 
-  /** Starts to watch the containers. Resolves after the first listing, or after `FIRST_LOOK_MS_MAX`. */
+  /**
+   * Starts watching the containers. Resolves after the first listing, or after `FIRST_LOOK_MS_MAX` if
+   * that comes first.
+   */
   async start(scope: Scope): Promise<void> {
-    // An engine that hangs must not hold up the end of the agent.
+    // Don't let a hung Docker daemon delay the agent's shutdown.
     scope.run(signal => Promise.race([this.#run(signal), aborted(signal)]))
     const timer = this.#deps.clock.after(FIRST_LOOK_MS_MAX, this.#firstLook.resolve)
     await this.#firstLook.promise
@@ -255,9 +268,10 @@ export class ContainerWatcher {
     const following = this.#followEvents(signal)
     let unreadyMs = UNREADY_MS_MIN
     while (!signal.aborted) {
-      // Docker tells some events, such as `unpause`, before its list shows them.
+      // Docker sends some events, such as `unpause`, before the container list reflects them. After an
+      // event, we therefore list the containers once more a little later.
       const isAfterEvent = this.#wake.signal.aborted
-      this.#wake = new AbortController() // an event during `#look` makes one more
+      this.#wake = new AbortController() // an event during `#look` triggers another pass
       const woken = AbortSignal.any([signal, this.#wake.signal])
       if (await this.#look(signal)) await this.#probeAll(signal)
       this.#firstLook.resolve()
@@ -276,19 +290,21 @@ export class ContainerWatcher {
     while (!signal.aborted) {
       const now = Math.floor(this.#deps.clock.wallMs() / 1000)
       try {
-        // Events since the last look may have been missed, for example while the engine restarted.
+        // Also ask for the events of the last few seconds, because some may have been missed, for
+        // example while Docker restarted.
         const options = { query: { filters, since: now - MISSED_SECONDS }, timeoutMs: 0, signal }
         for await (const event of this.#engine.lines('GET', '/events', EngineEvent, options)) {
-          // Balancers must know an end before the next look, which can wait for slow containers.
+          // Report an exited container to the load balancers right away, because the next listing can
+          // be delayed by slow containers.
           const hasJustEnded = event.Action === 'die' && event.time >= now
           if (hasJustEnded) this.#markEnded(event.Actor.ID)
           if (event.Action === 'start') this.#dying.delete(event.Actor.ID)
           this.#wake.abort()
         }
       } catch {
-        // `#look` reports why the engine does not answer.
+        // Ignore the failure here, because `#look` reports why Docker isn't responding.
       }
-      this.#dying.clear() // without events, a start would be missed
+      this.#dying.clear() // without events, we wouldn't notice a restart
       this.#wake.abort()
       await sleep(this.#deps.clock, RETRY_MS, signal).catch(() => undefined)
     }
@@ -308,7 +324,10 @@ export class ContainerWatcher {
     )
   }
 
-  /** Asks the engine for all containers. @returns false if it does not answer */
+  /**
+   * Lists all containers from Docker, and updates the watcher's state.
+   * @returns false if Docker didn't respond
+   */
   async #look(signal: AbortSignal): Promise<boolean> {
     try {
       const listed = await this.#engine.ask('GET', '/containers/json', ListedContainer.array(), {
@@ -350,7 +369,7 @@ export class ContainerWatcher {
 
   /**
    * Returns what a running container still needs to become ready: an open port, or a passed health
-   * check. Covers only the conditions that must be polled, because the engine sends no event for them.
+   * check. This only covers conditions that must be polled, because Docker sends no event for them.
    */
   #waitsFor({ id, servers, health }: FoundContainer): 'port' | 'check' | undefined {
     const run = this.#runs.get(id)
@@ -359,7 +378,7 @@ export class ContainerWatcher {
     return health === 'starting' && run.lastCheck?.ExitCode !== 0 ? 'check' : undefined
   }
 
-  /** Probes the ports that have not answered yet. */
+  /** Probes the container ports that haven't responded yet. */
   async #probeAll(signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps
     const probeServer = async (server: ContainerServer, { answering, silent, sinceMs }: Run) => {
@@ -381,13 +400,14 @@ export class ContainerWatcher {
   }
 
   /**
-   * Runs the health check of a starting container now. The engine would run the first check only after a
-   * whole interval.
+   * Runs the health check of a starting container right away, because Docker would wait a whole
+   * interval before its first check.
    */
   async #check({ id, check }: FoundContainer, run: Run, signal: AbortSignal): Promise<void> {
     if (check === undefined || run.isChecking || (run.lastCheck?.ExitCode ?? 1) <= 0) return
     run.isChecking = true
-    // If the engine fails, its own check still counts.
+    // If the check can't be run, keep the previous result. Docker's periodic health check still
+    // applies.
     run.lastCheck =
       (await runHealthCheck(this.#engine, id, check, signal).catch(() => undefined)) ?? run.lastCheck
     if (!signal.aborted) this.#reportChange()
@@ -398,7 +418,8 @@ export class ContainerWatcher {
   async #read(listed: readonly ListedContainer[]): Promise<FoundContainer[]> {
     const all = new Map<string, Known>()
     const found: FoundContainer[] = []
-    // Docker lists the newest first, also within one second.
+    // Sort the oldest container first. Docker lists the newest first, so reversing the list also orders
+    // containers that were created in the same second.
     for (const container of listed.toReversed().sort((a, b) => (a.Created ?? 0) - (b.Created ?? 0))) {
       const name = (container.Names?.[0] ?? container.Id.slice(0, 12)).replace(/^\//, '')
       const key = `${container.Id} ${name}`
@@ -419,7 +440,7 @@ export class ContainerWatcher {
     }))
   }
 
-  /** Finds the Swarm services that have labels. Only the engine of a Swarm manager lists services. */
+  /** Finds the Swarm services that have labels. Docker only lists services on a Swarm manager. */
   async #readSwarm(signal: AbortSignal): Promise<FoundContainer[]> {
     const services = await this.#engine
       .ask('GET', '/services', ListedService.array(), { signal, timeoutMs: RETRY_MS })
@@ -430,7 +451,7 @@ export class ContainerWatcher {
     )
   }
 
-  /** Returns the last health check of each container that is unhealthy, by id. */
+  /** Returns the result of the last health check of each unhealthy container, by container ID. */
   async #readFailedChecks(found: readonly FoundContainer[]) {
     const unhealthy = found.filter(({ health }) => health === 'unhealthy')
     const read = async ({ id }: FoundContainer) =>
@@ -445,7 +466,8 @@ export class ContainerWatcher {
   async #learn(id: string, name: string): Promise<Known | undefined> {
     const container = await this.#inspect(id)
     if (container === undefined) return undefined
-    // Only root can remove the image of a container. Then all labels count as the container's own.
+    // A container's image is only missing if root removed it. In that case, all labels are treated as
+    // set on the container rather than inherited from the image.
     const image = await this.#engine
       .ask('GET', `/images/${encodeURIComponent(container.Image)}/json`, InspectedImage)
       .catch(undefinedIfMissing)

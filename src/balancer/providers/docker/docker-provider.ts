@@ -5,14 +5,15 @@ import type { ContainerWatcher } from './container-watcher.ts'
 import type { OtherHosts } from './other-hosts.ts'
 
 /**
- * The provider for labeled containers that only this host can reach. The others are in their host's record.
+ * Provides the servers of labeled containers that only this host can reach. Containers with a published
+ * port are announced in their host's record instead.
  *
- * The field `routes` covers more: it holds the routes of all containers on all hosts.
+ * The `routes` field is broader: it holds the routes of all containers on all hosts.
  */
 export class DockerProvider implements Provider {
   readonly source = { provider: 'docker' }
   readonly routes: RouteClaims
-  /** Undefined without the setting `docker.discover`. */
+  /** Undefined unless the `docker.discover` setting is enabled. */
   readonly watcher: ContainerWatcher | undefined
   readonly others: OtherHosts
   readonly #node: string
@@ -29,7 +30,10 @@ export class DockerProvider implements Provider {
     this.others = others
   }
 
-  /** Lists the servers. While the engine does not answer, uses the containers that it reported last. */
+  /**
+   * Lists the servers. While Docker isn't responding, the list is based on the containers that Docker
+   * reported last.
+   */
   list(): Listing {
     const servers = this.watcher === undefined ? [] : this.watcher.localServers(this.#node)
     return servers === undefined ? { unknown: 'Docker has not answered yet' } : { servers }

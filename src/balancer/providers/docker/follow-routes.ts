@@ -9,29 +9,46 @@ import { otherBalancers, recordOf } from '../../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../../cluster/peers/index.ts'
 import type { MemberRecords } from '../../../cluster/records/index.ts'
 
-/** The attachment of a host's record that describes its containers with labels (`HostContainers`). */
+/**
+ * The name of the attachment in a host's record that describes the host's labeled containers. The
+ * attachment holds a `HostContainers` document.
+ */
 export const LABELS_ATTACHMENT = 'labels'
 
-/** The pause before a failed task is tried again. HAProxy may be restarting. */
+/**
+ * The delay before a failed task is retried. A task can fail temporarily, for example while HAProxy
+ * restarts.
+ */
 const RETRY_MS = 5_000
-/** This long after the agent's start, the saved routes of hosts that are not in the cluster are dropped. */
+/**
+ * How long the agent waits after it starts before dropping the saved routes of hosts that aren't in the
+ * cluster.
+ */
 const UNKNOWN_MS_MAX = 60_000
 
 interface FollowDeps {
   readonly clock: Clock
   readonly log: Log
   readonly serf: Pick<Serf, 'local' | 'members' | 'onChange'>
-  /** True while a frontend's default pool answers 404, because it has never had a server. */
+  /**
+   * Returns true while a frontend's default pool responds with 404 because it has never had a server.
+   */
   readonly hasUnusedPool: () => boolean
   readonly configuring: { applyAgain(actor: string, what: string): Promise<void> }
   readonly peers: Pick<PeerRequests, 'canAsk'>
   readonly records: Pick<MemberRecords, 'want' | 'attachmentOf'>
-  /** False if the balancer's settings give labels no effect. Then no member is asked. */
+  /**
+   * Returns false if container labels have no effect under the load balancer's settings. In that case,
+   * the labels of other members aren't fetched.
+   */
   readonly usesLabels: () => boolean
   readonly onSettings: (listener: () => void) => () => void
 }
 
-/** Reconfigures the balancer whenever the routes in container labels change, on this or another host. */
+/**
+ * Reconfigures the load balancer whenever the routes in container labels change, on this host or on any
+ * other.
+ */
 export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Scope): void {
   const { routes, others, watcher: containers } = docker
   const { serf, configuring, clock } = deps
@@ -44,7 +61,8 @@ export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Sc
   )
   scope.defer(routes.onChange(apply))
   scope.defer(routes.onUsedPools(() => deps.hasUnusedPool() && apply()))
-  // HAProxy may refuse one of the saved routes, and a pool may have got its first member since the start.
+  // Apply the routes once right away, because HAProxy may refuse one of the saved routes, and a pool
+  // may have gained its first server since the agent started.
   if (routes.claims.length > 0 || deps.hasUnusedPool()) apply()
 
   const updateOwn = () => {
@@ -60,7 +78,8 @@ export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Sc
     deps.records.want(isWanted ? LABELS_ATTACHMENT : undefined)
     const members = serf.members().filter(({ name }) => name !== self)
     const names = new Set([self, ...members.map(({ name }) => name)])
-    // A new agent does not know all members yet.
+    // An agent that has just started doesn't know all members yet, so wait before dropping the routes
+    // of unknown members.
     const areAllKnown = members.length > 0 && clock.nowMs() >= knownAtMs
     const known = [...routes.claims.map(({ member }) => member), ...others.names()]
     if (areAllKnown) for (const member of known) if (!names.has(member)) forget(member, docker)
@@ -74,7 +93,7 @@ export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Sc
 }
 
 /**
- * Returns an alert if containers on this host have routes that other balancers cannot fetch, because
+ * Returns an alert if containers on this host have routes that other load balancers can't fetch because
  * there is no cluster key.
  */
 export function routeAlerts(
@@ -96,7 +115,7 @@ function noteMember(member: SerfMember, docker: DockerProvider, deps: FollowDeps
   const version = attachments.get(LABELS_ATTACHMENT)
   const known = others.get(name)
   if (status === 'left') return forget(name, docker)
-  // `?` means that the member's engine has not answered yet.
+  // The version `?` means that Docker hasn't responded yet on the member's host.
   if (status !== 'alive' || version === '?' || (isStale && version === undefined))
     return others.set(name, known && { ...known, problem: undefined })
   if (version === undefined) return forget(name, docker)
@@ -106,7 +125,8 @@ function noteMember(member: SerfMember, docker: DockerProvider, deps: FollowDeps
   const attachment = deps.records.attachmentOf(name)
   if (attachment === undefined) return others.set(name)
   if (attachment.version === known?.version) return
-  // `validate` stops at the first wrong item. `parse` would list them all, with much memory.
+  // Call `validate` first, because it stops at the first invalid item. `parse` would collect an error
+  // for every item, which can take a lot of memory.
   if (!z.validate(HostContainers, attachment.document)) {
     const problem = { code: 'containers-untold', host: name } as const
     return others.set(name, { ...known, version: attachment.version, problem })
@@ -122,8 +142,8 @@ function forget(member: string, { routes, others }: DockerProvider, problem?: Pr
 }
 
 /**
- * Returns a function that starts `task`. If the task fails, it is tried again after `RETRY_MS`. Calls
- * during a run are merged into one more run.
+ * Returns a function that starts `task`. If the task fails, it is retried after `RETRY_MS`. Calls that
+ * arrive while the task is running are merged into one additional run.
  */
 function repeated(
   task: () => Promise<void>,

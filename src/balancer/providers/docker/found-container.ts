@@ -1,4 +1,7 @@
-/** Decides from the engine's responses whether a container with labels is ready, and where it is reached. Pure. */
+/**
+ * Uses Docker's responses to decide whether a labeled container is ready, and at which address it can
+ * be reached. This file does no I/O.
+ */
 import { formatAddress } from '../../../base/tools/index.ts'
 import {
   checkFailureOf,
@@ -27,15 +30,16 @@ export interface Known {
   readonly reading: ParsedLabels
   readonly project: string | undefined
   readonly service: string | undefined
-  /** The command of its health check. */
+  /** The command of the container's health check. */
   readonly check?: readonly string[] | undefined
   /**
-   * The ID of the container whose address and ports this container uses. Usually that is its own ID.
-   * Undefined for a Swarm service.
+   * The ID of the container whose address and ports this container uses. This is the container's own
+   * ID, unless it shares the network of another container. Undefined for a Swarm service.
    */
   readonly networkId?: string
   /**
-   * Maps each port that other hosts cannot reach to the reason. Also set while the container is stopped.
+   * The ports that other hosts can't reach, each with the reason. This is known even while the
+   * container is stopped.
    */
   readonly unpublished: ReadonlyMap<number, ContainerReason>
 }
@@ -59,20 +63,24 @@ export interface ContainerServer extends LabeledServer {
   /** True if other hosts can reach this server, too. */
   readonly isPublished: boolean
   /**
-   * The port that the labels should name. Set only if they name the wrong side of a published port. For
-   * example, it is 80 if the container has `-p 8080:80` and the labels name 8080.
+   * The port inside the container, set only if the labels mistakenly specify the host side of a
+   * published port. For example, it is 80 if the container runs with `-p 8080:80` and the labels
+   * specify 8080.
    */
   readonly innerPort?: number | undefined
 }
 
-/** The results of the agent's probes and health checks since a container has started. */
+/** The results of the agent's probes and health checks since the container started. */
 export interface Run {
   readonly sinceMs: number
-  /** The names of the pools for which the container's port has answered a probe. */
+  /** The names of the pools for which the container's port has responded to a probe. */
   readonly answering: Set<string>
-  /** Maps a pool to the error of its port's probe. Set only if the container takes long to start. */
+  /**
+   * The error of the last failed port probe, by pool. Errors are only recorded once the container has
+   * had enough time to start.
+   */
   readonly silent: Map<string, string>
-  /** The last run of its health check, by the agent or by the engine. */
+  /** The result of the container's last health check, whether the agent or Docker ran it. */
   lastCheck?: CheckResult | undefined
   isChecking?: boolean
 }
@@ -127,8 +135,8 @@ export function knownOf(
 }
 
 /**
- * Turns a Swarm service into a placeholder container whose routes are refused. Reports then tell the
- * operator why the service's labels have no effect.
+ * Turns a Swarm service into a placeholder container whose routes are refused, so that reports can tell
+ * the operator why the service's labels have no effect.
  * @returns undefined if the service has no routing labels, or if its containers have the same labels
  */
 export function swarmServiceOf(
@@ -157,7 +165,7 @@ export function swarmServiceOf(
 }
 
 /**
- * Combines a container's `Known` facts with its current state from the engine's list.
+ * Combines a container's `Known` facts with its current state from Docker's container list.
  * @param network the container itself, or the container whose network it shares
  */
 export function foundOf(
@@ -181,7 +189,10 @@ export function foundOf(
   }
 }
 
-/** Returns why the container's port for a pool gets no requests. Undefined: it is ready. */
+/**
+ * Returns the reason why the container's port for `pool` gets no requests, or undefined if the port is
+ * ready.
+ */
 export function reasonOf(
   container: FoundContainer,
   pool: string,
@@ -205,7 +216,10 @@ export function reasonOf(
     : undefined
 }
 
-/** Returns the container as the balancers of other hosts see it: a port that they cannot reach has no pool. */
+/**
+ * Returns the container as load balancers on other hosts see it. Routes to a port that those hosts
+ * can't reach are left without a pool.
+ */
 export function seenFromOutside(container: FoundContainer): FoundContainer {
   const { reading, unpublished } = container
   const hidden = reading.servers.filter(({ port }) => unpublished.has(port)).map(({ pool }) => pool)
@@ -216,9 +230,9 @@ export function seenFromOutside(container: FoundContainer): FoundContainer {
 }
 
 /**
- * Describes a container for reports. Lists the routes and ports that its labels name. If a port gets no
- * requests, the description says why.
- * @param isForOthers true to describe the container as the balancers of other hosts see it
+ * Describes a container for reports, including the routes and ports that its labels specify. If a port
+ * gets no requests, the description says why.
+ * @param isForOthers true to describe the container as load balancers on other hosts see it
  */
 export function describe(
   container: FoundContainer,

@@ -3,16 +3,16 @@ import type { LabeledContainer, MemberContainers } from '../../routes/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
 import type { ProviderAlert } from '../sentences.ts'
 
-/** What a balancer knows of another member's labels. */
+/** What a load balancer knows about the labeled containers of another member. */
 export interface OtherHost {
   /** The version of the member's attachment that was read last. */
   readonly version?: string | undefined
   readonly containers?: readonly LabeledContainer[] | undefined
-  /** The reason why this balancer has no newer list. */
+  /** The reason why this load balancer couldn't get a newer list of containers. */
   readonly problem?: ProviderAlert | undefined
 }
 
-/** Stores the containers with labels that each other member has last reported to this balancer. */
+/** Stores the labeled containers that each of the other members last reported to this load balancer. */
 export class OtherHosts {
   readonly #serf: Pick<Serf, 'members'>
   readonly #changes: Listeners
@@ -35,7 +35,10 @@ export class OtherHosts {
     return this.#hosts.get(member)
   }
 
-  /** @param host undefined if the member has no containers with labels */
+  /**
+   * Stores what is known about a member's labeled containers.
+   * @param host undefined if the member has no labeled containers
+   */
   set(member: string, host?: OtherHost): void {
     const hasChanged = host?.containers !== this.#hosts.get(member)?.containers
     if (host === undefined) this.#hosts.delete(member)

@@ -7,8 +7,8 @@ import * as z from 'zod'
 import type { HttpClient, HttpRequest } from '../../../base/outbound/index.ts'
 
 /**
- * The longest wait of a blocking query. If the server has lost its data, a query with an old index waits
- * for the whole time. So a list can be out of date for this long.
+ * The maximum wait time of a blocking query. If the server loses its data, a query with an old index
+ * waits for the full time, so a list can be out of date for this long.
  */
 const WAIT = '30s'
 const RESPONSE_MS_MAX = 45_000
@@ -22,11 +22,17 @@ export const AnyList = z
 export interface ListResponse {
   readonly items: readonly unknown[]
   readonly headers: IncomingHttpHeaders
-  /** True if the index has grown since the last response to this query. It falls after a loss of data. */
+  /**
+   * True if the index increased since the previous response to this query. The index decreases if the
+   * server loses its data.
+   */
   readonly isNewer: boolean
 }
 
-/** Yields the list at once, after each change, and at least every 30 s. @throws as `HttpClient.ask` */
+/**
+ * Yields the list immediately, then after each change, and at least every 30 seconds.
+ * @throws the same errors as `HttpClient.ask`
+ */
 export async function* blockingQuery(
   client: HttpClient,
   request: HttpRequest,
@@ -34,7 +40,7 @@ export async function* blockingQuery(
 ): AsyncGenerator<ListResponse> {
   let last: bigint | undefined
   for (;;) {
-    // The index 0 would not wait.
+    // Use an index of at least 1, because a query with index 0 returns without waiting.
     const query = { ...request.query, index: String(last || 1), wait: WAIT }
     const next = last === undefined ? request : { ...request, query, timeoutMs: RESPONSE_MS_MAX }
     const { value: items, headers } = await client.ask(next, AnyList)

@@ -1,6 +1,6 @@
 /**
- * Reads the environment variables that have the same form in Consul and Nomad. All errors have a message
- * for the operator.
+ * Reads the environment variables that Consul and Nomad have in common. Every error thrown here has a
+ * message that is meant for the operator.
  */
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -31,7 +31,10 @@ export async function readToolTls(
   return { ...tls, ca: await readAuthorities(directory, `${tool}_CAPATH`) }
 }
 
-/** Makes the header for HTTP basic authentication. @param account `user` or `user:password` */
+/**
+ * Builds the header for HTTP basic authentication.
+ * @param account `user` or `user:password`
+ */
 export function basicAuthHeader(account: string | undefined): Record<string, string> {
   if (account === undefined) return {}
   const whole = account.includes(':') ? account : `${account}:`
@@ -42,7 +45,8 @@ async function readAuthorities(directory: string, variable: string): Promise<str
   const found = await readdir(directory, { withFileTypes: true }).catch((cause: unknown) => {
     throw new Error(`${variable} cannot be read: ${messageOf(cause)}`, { cause })
   })
-  // A secret of Kubernetes has links to directories, whose names begin with a dot.
+  // Skip names that begin with a dot, because a mounted Kubernetes secret uses such names for symlinks
+  // to directories.
   const files = found.filter(file => !file.isDirectory() && !file.name.startsWith('.'))
   if (files.length === 0 || files.length > CA_FILES_MAX)
     throw new Error(`${variable} must name a directory with 1 to ${CA_FILES_MAX} certificates`)

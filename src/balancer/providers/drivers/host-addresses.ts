@@ -2,10 +2,16 @@ import { lookup } from 'node:dns/promises'
 import { isIPv4 } from 'node:net'
 import { type Clock, JobQueue } from '../../../base/tools/index.ts'
 
-/** The interval at which a name is resolved again. It is fixed: the system's resolver returns no TTL. */
+/**
+ * The interval at which a host name is resolved again. It is fixed, because the system's resolver
+ * doesn't return a TTL.
+ */
 const REFRESH_MS = 30_000
 const RETRY_MS = 5_000
-/** The limit of concurrent lookups. Each blocks one of Node's four threads, which also read files. */
+/**
+ * The maximum number of concurrent lookups. Each lookup blocks one of the four threads in Node's thread
+ * pool, which also handles file I/O.
+ */
 const LOOKUPS_MAX = 2
 
 interface Host {
@@ -25,22 +31,25 @@ export class HostAddresses {
   readonly #queue = new JobQueue(LOOKUPS_MAX)
   #hosts = new Map<string, Host>()
 
-  /** @param known names with the addresses that they had before */
+  /** @param known pairs of a host name and the IP address that it last resolved to */
   constructor(clock: Clock, known: readonly (readonly [string, string])[], lookUp = systemLookup) {
     this.#clock = clock
     this.#lookup = lookUp
     for (const [name, ip] of known) this.#hosts.set(name, { ip, failure: undefined, dueMs: 0 })
   }
 
-  /** Returns a name's address and last error. Both are undefined until its first lookup has ended. */
+  /**
+   * Returns a host name's IP address and the error of its last lookup. Both are undefined until the
+   * first lookup finishes.
+   */
   get(name: string): Readonly<Pick<Host, 'ip' | 'failure'>> {
     const { ip, failure } = this.#hosts.get(name) ?? {}
     return { ip, failure }
   }
 
   /**
-   * Sets the names to keep resolved, and forgets all other names. Resolves when the lookups that were
-   * due have ended. Never throws.
+   * Sets the host names to keep resolved, and forgets all others. The promise resolves once the lookups
+   * that were due have finished. It never rejects.
    */
   async follow(names: readonly string[]): Promise<void> {
     const hostOf = (name: string): Host =>
@@ -55,7 +64,8 @@ export class HostAddresses {
     if (this.#hosts.get(name) !== host) return
     try {
       const ips = await this.#lookup(name)
-      // DNS changes the order of its answers. That must not move the server.
+      // Keep the current IP address as long as it is still listed, because DNS servers shuffle their
+      // records, and that must not change the server's address.
       host.ip = ips.find(ip => ip === host.ip) ?? ips.find(ip => isIPv4(ip)) ?? ips[0]
       host.failure = undefined
     } catch (failure) {

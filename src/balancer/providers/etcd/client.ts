@@ -10,8 +10,8 @@ import type { RegistryAccess } from '../provider.ts'
 import { connectionTo, loginTo } from './connection.ts'
 
 /**
- * A watch is ended after this time, and the keys are listed again. A watch without events looks the same
- * as a dead connection, so the new list proves that etcd is alive.
+ * The time after which a watch is closed and the keys are listed again. A watch without events looks
+ * the same as a dead connection, so listing the keys again verifies that etcd is still reachable.
  */
 const WATCH_MS = 15_000
 
@@ -41,7 +41,10 @@ export function toPrefix(written: string): string {
   return /[\p{L}\p{N}]$/u.test(written) ? `${written}/` : written
 }
 
-/** A client of etcd. Each error has a message for the operator. Calls must not overlap. */
+/**
+ * A client for etcd. Every error that it throws has a message meant for the operator. Calls must not
+ * overlap.
+ */
 export class EtcdClient {
   readonly #clock: Clock
   readonly #access: RegistryAccess
@@ -50,7 +53,10 @@ export class EtcdClient {
   /** The header with the login token. Undefined before the login, and empty if etcd needs no token. */
   #headers: Readonly<Record<string, string>> | undefined
 
-  /** @param right the permission that the calls need, for errors: `read on the prefix /services/web/` */
+  /**
+   * @param right the etcd permission that the calls need, for use in error messages, such as
+   *   `read on the prefix /services/web/`
+   */
   constructor(access: RegistryAccess & { readonly clock: Clock }, right: string) {
     this.#clock = access.clock
     this.#access = access
@@ -68,8 +74,8 @@ export class EtcdClient {
   }
 
   /**
-   * Yields the changes after `revision`, which comes from `list`. Ends when the caller should list
-   * again.
+   * Yields the changes that were made after `revision`, which comes from `list`. The generator finishes
+   * when the caller should list the keys again.
    */
   async *watch(prefix: string, revision: bigint, signal: AbortSignal) {
     signal.throwIfAborted()
@@ -108,13 +114,16 @@ export class EtcdClient {
     await this.#call('kv/deleterange', { key: base64(key) }, Response, signal)
   }
 
-  /** @returns the id of a new lease */
+  /** Creates a lease and returns its ID. */
   async grant(ttlMs: number, signal: AbortSignal): Promise<string> {
     const body = { TTL: Math.ceil(ttlMs / 1000) }
     return (await this.#call('lease/grant', body, z.object({ ID: int64 }), signal)).ID
   }
 
-  /** @returns false if the lease has expired, or if etcd has lost it */
+  /**
+   * Renews a lease.
+   * @returns false if the lease has expired, or if etcd has lost it
+   */
   async renew(lease: string, signal: AbortSignal): Promise<boolean> {
     const Renewed = z.object({ result: z.object({ TTL: int64.optional() }) })
     const { result } = await this.#call('lease/keepalive', { ID: lease }, Renewed, signal)
@@ -122,8 +131,8 @@ export class EtcdClient {
   }
 
   /**
-   * Calls etcd, and logs in again if the token is refused. A token expires after some minutes, at a
-   * restart of etcd, and at each change of roles.
+   * Calls etcd, and logs in again if the token is refused. A token expires after a few minutes, when
+   * etcd restarts, and whenever roles change.
    */
   async #call<T>(path: string, body: object, schema: z.ZodType<T>, signal: AbortSignal): Promise<T> {
     const isNewLogin = this.#headers === undefined
@@ -150,15 +159,17 @@ export class EtcdClient {
       const { value } = await this.#http.ask(request, z.object({ token: z.string().regex(/^[!-~]+$/) }))
       return { authorization: value.token }
     } catch (failure) {
-      // As with etcdctl, clients can get their passwords before `auth enable`.
+      // Continue without a token, as etcdctl does, so that clients can be given their passwords before
+      // someone runs `auth enable`.
       if (failure instanceof StatusError && failure.find(/authentication is not enabled/)) return {}
       throw failure
     }
   }
 
   /**
-   * Returns the result from one line of a watch's stream. Throws if the line says that etcd has ended
-   * the watch. There is no other sign of that end: the status is still 200, and the stream stays open.
+   * Returns the result from one line of a watch's stream, and throws if the line says that etcd
+   * canceled the watch. That line is the only sign of the cancellation, because the HTTP status is
+   * still 200 and the stream stays open.
    */
   #resultOf(line: z.output<typeof WatchLine>) {
     if ('result' in line && (!line.result.canceled || line.result.compact_revision)) return line.result

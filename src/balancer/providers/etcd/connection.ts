@@ -12,7 +12,10 @@ import type { RegistryAccess } from '../provider.ts'
 
 const PORT = 2379
 
-/** @throws an error for the operator */
+/**
+ * Returns the endpoints, TLS options and headers for connecting to etcd.
+ * @throws an error with a message for the operator if the configuration is invalid
+ */
 export async function connectionTo(access: RegistryAccess): Promise<Connection> {
   const { env, settings } = access
   const files = {
@@ -31,12 +34,17 @@ export async function connectionTo(access: RegistryAccess): Promise<Connection> 
     secret: hasSecret ? { users: ['etcd'], file: settings.etcd?.password_file } : undefined,
     endpoints: addressesOf(access).map(address => toEndpoint(address, PORT, usesTls)),
     tls: { ...(await readTls(files)), skipsVerify },
-    // Without this header, a member that is cut off from the others keeps a watch open, and says nothing.
+    // Without this header, an etcd member that is partitioned from the others keeps a watch open
+    // without sending anything.
     headers: { 'grpc-metadata-hasleader': 'true' },
   }
 }
 
-/** @throws an error for the operator */
+/**
+ * Returns the user name and password for etcd, or undefined if no user is configured.
+ * `providers.etcd.user` takes precedence over `ETCDCTL_USER`.
+ * @throws an error with a message for the operator if the password is missing or can't be read
+ */
 export async function loginTo({ env, settings }: RegistryAccess): Promise<Credentials | undefined> {
   const { ETCDCTL_USER: user, ETCDCTL_PASSWORD: password } = env
   if (user === undefined || settings.etcd?.user !== undefined) return await readLogin(settings.etcd)
@@ -49,7 +57,7 @@ export async function loginTo({ env, settings }: RegistryAccess): Promise<Creden
 function addressesOf({ env, settings }: RegistryAccess): readonly string[] {
   if (settings.etcd?.address !== undefined) return settings.etcd.address
   const endpoints = env['ETCDCTL_ENDPOINTS']
-  // The last two belong to version 2 of the API.
+  // `ETCDCTL_ENDPOINT` and `ETCDCTL_PEERS` belong to version 2 of etcd's API.
   const others = ['DISCOVERY_SRV', ...(endpoints === undefined ? ['ENDPOINT', 'PEERS'] : [])]
   const other = others.find(name => env[`ETCDCTL_${name}`] !== undefined)
   if (other !== undefined)

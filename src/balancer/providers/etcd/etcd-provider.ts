@@ -1,4 +1,4 @@
-/** The provider `etcd`: each key below a given prefix describes one server. */
+/** Implements the `etcd` provider, in which each key under a given prefix describes one server. */
 import { ENTRIES_MAX } from '../entries.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import { followRegistry } from '../registry-provider.ts'
@@ -23,7 +23,8 @@ export function etcdRegistry(written: string, context: PoolContext): Registry {
       }
       const entries = () => {
         if (readings.size > ENTRIES_MAX) throw new Error(`it has more than ${ENTRIES_MAX} keys`)
-        // A new list is sorted, too. So it is no change.
+        // Sort by key, as etcd does when it lists keys, so that listing them again doesn't look like a
+        // change.
         const sorted = [...readings.keys()].sort().flatMap(key => readings.get(key) ?? [])
         return joinReadings(sorted, 'no key has that prefix')
       }

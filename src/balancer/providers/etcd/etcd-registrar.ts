@@ -20,7 +20,8 @@ export const createEtcdRegistrar: CreateRegistrar = (place, context) => {
         const [name, value] = [toStoredName(instance.id), valueOf(instance)]
         const pair = found.get(name)
         found.delete(name)
-        // A put moves the key of an earlier agent to this lease, without a gap.
+        // If the key belongs to the previous agent's lease, writing it moves it to this lease without
+        // the key ever disappearing.
         if (pair?.lease !== lease || pair.value.toString() !== value)
           await client.put(prefix + name, value, lease, signal)
       }

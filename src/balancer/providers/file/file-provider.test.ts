@@ -33,7 +33,7 @@ function write(path: string, ...targets: string[]): void {
   writeFileSync(path, JSON.stringify([{ targets }]))
 }
 
-/** Returns the addresses in the list, or why there is none. */
+/** Returns the addresses that the provider lists, or the reason why it has no list. */
 function textOf(provider: Provider): string {
   const listing = provider.list()
   return 'unknown' in listing ? listing.unknown : listing.servers.map(formatAddress).join()
@@ -74,7 +74,8 @@ test('a file is followed when its directory comes later, when it is renamed into
     renameSync(at('new'), at('servers.json'))
     await until(() => textOf(provider) === target)
   }
-  // Kubernetes changes a ConfigMap by a new link `..data`. The file's own link stays the same.
+  // Kubernetes updates a ConfigMap by replacing the symlink `..data`, while the file's own symlink
+  // stays the same.
   rmSync(at('servers.json'))
   symlinkSync('..data/servers.json', at('servers.json'))
   for (const [version, target] of ['10.0.0.3:80', '10.0.0.4:80'].entries()) {

@@ -30,12 +30,15 @@ const READ_MS_MAX = 5_000
 const LOOKUP_MS_MAX = 1_000
 const FIRST_LOOK_MS_MAX = 2_000
 /**
- * The pause before the permissions of an untrusted file are checked again. The check is expensive:
- * finding out who can write a file may start two programs.
+ * The delay before the permissions of an untrusted file are checked again. The check is expensive,
+ * because finding out who can write to a file may start two programs.
  */
 const DISTRUST_MS = 5_000
 
-/** Lists the targets of a file in the format of Prometheus's `file_sd`. @param path absolute */
+/**
+ * Starts a provider that lists the targets of a file in Prometheus's `file_sd` format.
+ * @param path the absolute path of the file
+ */
 export async function startFileProvider(
   path: string,
   context: PoolContext,
@@ -54,17 +57,18 @@ class FileProvider implements Provider {
   readonly #changes: Listeners<readonly PassCause[]>
   #listing: Listing = { unknown: 'it has not been read yet' }
   /**
-   * The read in progress. No second read starts meanwhile, because a read that hangs blocks one of
-   * Node's four threads.
+   * The read in progress. No second read starts until it finishes, because a read that hangs blocks one
+   * of the four threads in Node's thread pool.
    */
   #reading: Promise<string> | undefined
   /**
-   * The text that was read last, and its targets or its error. An untrusted file is checked again at
-   * `dueMs`, even if its text is the same.
+   * The file's contents from the last read, together with the parsed targets or the error. An untrusted
+   * file is checked again at `dueMs`, even if its contents haven't changed.
    */
   #last: { readonly text: string; readonly found: Targets | string; readonly dueMs: number } | undefined
   /**
-   * Caches the last listing. Building it again at each poll would take 5% of a core for 10,000 targets.
+   * Caches the last listing, because rebuilding it on every poll would take 5% of a core for 10,000
+   * targets.
    */
   #made: { readonly found: Targets; readonly ips: string; readonly listing: Listing } | undefined
   /** True if the last poll found a usable list. */
@@ -96,7 +100,7 @@ class FileProvider implements Provider {
         const listing = await this.#look(signal)
         if (!signal.aborted) this.#publish(listing)
         firstLook.resolve()
-        await sleep(clock, POLL_MS, signal).catch(() => undefined) // aborted
+        await sleep(clock, POLL_MS, signal).catch(() => undefined) // rejects only when aborted
       }
     })
     const timer = clock.after(FIRST_LOOK_MS_MAX, firstLook.resolve)
@@ -106,7 +110,8 @@ class FileProvider implements Provider {
 
   #publish(listing: Listing): void {
     const isGood = !('unknown' in listing)
-    // A program that writes the file in place empties it for a moment. That needs no warning.
+    // Ignore the first bad read after a good one, because a program that rewrites the file in place
+    // leaves it empty for a moment.
     const mayBeWriting = this.#wasGood && !isGood
     this.#wasGood = isGood
     if (mayBeWriting || isDeepStrictEqual(listing, this.#listing)) return
@@ -119,7 +124,8 @@ class FileProvider implements Provider {
     if (typeof found === 'string') return { unknown: found }
     const names = found.targets.map(({ host }) => host).filter(host => isIP(host) === 0)
     await this.#within(LOOKUP_MS_MAX, this.#addresses.follow(names), signal).catch(() => undefined)
-    // With only the names that have answered so far, a few servers would replace all of the last list.
+    // Keep the previous list while some host names haven't been looked up yet. Otherwise, the few
+    // servers that have been resolved so far would replace the whole list.
     const isPending = (name: string) =>
       Object.values(this.#addresses.get(name)).every(value => value === undefined)
     const hasServers = 'servers' in this.#listing || this.#context.lastServers.length > 0
@@ -134,7 +140,8 @@ class FileProvider implements Provider {
     const entries = found.targets.map(target => this.#serverOf(target))
     const servers = entries.filter(entry => typeof entry !== 'string')
     const refused = [...found.refused, ...entries.filter(entry => typeof entry === 'string')]
-    // A script that has failed often writes `[]`. A mass disappearance must not empty a pool.
+    // Treat a list without servers as unknown, because a failed script often writes `[]`, and that must
+    // not empty the pool.
     if (servers.length === 0) return { unknown: refused[0] ?? 'it has no targets' }
     return { servers, refused, ignored: found.ignored }
   }
@@ -146,7 +153,11 @@ class FileProvider implements Provider {
     return this.#within(READ_MS_MAX, this.#reading, signal)
   }
 
-  /** @returns the targets, or why the file cannot be used */
+  /**
+   * Checks that the file is trusted and parses its contents, reusing the last result if the contents
+   * haven't changed.
+   * @returns the targets, or a message that says why the file can't be used
+   */
   #targetsIn(text: string): Targets | string {
     const { clock, port, usesTls, distrustOf } = this.#context
     if (this.#last?.text === text && clock.nowMs() < this.#last.dueMs) return this.#last.found
@@ -156,7 +167,10 @@ class FileProvider implements Provider {
     return this.#last.found
   }
 
-  /** @returns the server, or a text that says why the target cannot be a server */
+  /**
+   * Converts a target into a server.
+   * @returns the server, or an error message if the target's host name has no address
+   */
   #serverOf({ host, port, weight }: Target): WantedServer | string {
     const { ip, failure } =
       isIP(host) === 0 ? this.#addresses.get(host) : { ip: host, failure: undefined }

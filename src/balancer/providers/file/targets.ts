@@ -1,4 +1,7 @@
-/** Reads the JSON of Prometheus's `file_sd`: `[{ "targets": ["10.0.0.1:3000"], "labels": { … } }]`. Pure. */
+/**
+ * Parses the JSON format of Prometheus's `file_sd`: `[{ "targets": ["10.0.0.1:3000"], "labels": { … }
+ * }]`. This file does no I/O.
+ */
 import { isIP } from 'node:net'
 import { ipFromBytes, ipToBytes, parseHostPort } from '../../../base/tools/index.ts'
 import { ENTRIES_MAX, HOST_NAME } from '../entries.ts'
@@ -16,7 +19,7 @@ export interface Target {
  */
 export interface Targets {
   readonly targets: readonly Target[]
-  /** Says for each invalid target what is wrong with it. */
+  /** One error message for each invalid target. */
   readonly refused: readonly string[]
   /** The labels that Muster ignores. */
   readonly ignored: readonly string[]
@@ -31,11 +34,11 @@ const QUOTED_CHARS_MAX = 80
 const EXAMPLE = '[{ "targets": ["10.0.0.1:3000"] }]'
 
 /**
- * Parses a text in the format of Prometheus's `file_sd`.
- * @param defaultPort the port for targets that have none
- * @param usesTls whether the pool has `server_tls`. A target is refused if its label `__scheme__`
- * disagrees
- * @returns the targets, or an error text if the text as a whole is invalid
+ * Parses the contents of a file in Prometheus's `file_sd` format.
+ * @param defaultPort the port for targets that don't specify one
+ * @param usesTls whether the pool has `server_tls`. A target is refused if its `__scheme__` label
+ *   disagrees.
+ * @returns the targets, or an error message if the file as a whole is invalid
  */
 export function readTargets(text: string, defaultPort: number, usesTls = false): Targets | string {
   const groups = groupsIn(text.trim()) // `trim` also removes a byte order mark
@@ -77,7 +80,7 @@ function parseJson(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch {
-    return undefined // the parser's message quotes the text, and a link can lead to a file with secrets
+    return undefined // don't report the parser's error: it quotes the file, which could be a symlink to secrets
   }
 }
 
@@ -94,7 +97,10 @@ function problemOfGroup(group: unknown): string | undefined {
   return isMap(labels ?? {}) ? undefined : 'has "labels" that are not a map'
 }
 
-/** @returns the target, or what is wrong with it */
+/**
+ * Parses one `HOST:PORT` target and its `weight` label.
+ * @returns the target, or a message that says what is wrong with it
+ */
 function readTarget(written: unknown, label: unknown, defaultPort: number): Target | string {
   const address = typeof written === 'string' ? parseHostPort(written, defaultPort) : undefined
   const host = address && shortHost(address.host)
@@ -102,7 +108,7 @@ function readTarget(written: unknown, label: unknown, defaultPort: number): Targ
     return 'is not HOST:PORT, such as 10.0.0.1:3000, [fd00::1]:3000 or app.example.org:3000'
   if (host === '0.0.0.0' || host === '::') return 'is not the address of a specific host'
   if (/^fe[89ab].:/.test(host)) return 'is not reachable by HAProxy, because it is link-local'
-  // In `fd00::2:3000`, the last part could be the port.
+  // Require brackets around an IPv6 address, because in `fd00::2:3000` the last part could be the port.
   if (host.includes(':') && !String(written).startsWith('['))
     return 'is not enclosed in brackets, as in [fd00::1]:3000'
   const weight = typeof label !== 'object' && /^\d{1,3}$/.test(String(label)) ? Number(label) : -1
@@ -125,7 +131,7 @@ function isMap(value: unknown): value is Record<string, unknown> {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
 
-/** Makes a value short and printable, for a sentence. */
+/** Formats a value as a short, printable string for use in an error message. */
 function quoted(value: unknown): string {
   if (typeof value === 'object' && value !== null) return Array.isArray(value) ? '[…]' : '{…}'
   const short = typeof value === 'string' ? value.slice(0, QUOTED_CHARS_MAX) : value

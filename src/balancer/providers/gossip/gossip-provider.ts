@@ -20,7 +20,10 @@ interface GossipDeps {
   readonly serf: Pick<Serf, 'local' | 'members' | 'onChange' | 'onEvent'>
   readonly memberlist: Pick<Memberlist, 'ping' | 'keyring'>
   readonly loopbackOf?: LoopbackOf
-  /** Returns the sequence number of each service's last complete deploy, and reports its changes. */
+  /**
+   * Provides the sequence number of each service's last completed deploy, and notifies listeners when a
+   * number changes.
+   */
   readonly completeDeploys: {
     numberOf(service: string): number
     onChange(listener: () => void): () => void
@@ -41,7 +44,7 @@ export class GossipProvider implements Provider {
   #causes: PassCause[] = []
   #joinedAtMs: number | undefined
 
-  /** The end of `scope` stops the provider. */
+  /** The provider stops when `scope` closes. */
   constructor(deps: GossipDeps, scope: Scope) {
     const { clock, log, serf, memberlist } = deps
     this.#deps = deps
@@ -63,8 +66,8 @@ export class GossipProvider implements Provider {
   }
 
   /**
-   * Lists the servers, and starts to ping new members. After a member is reaped, its servers are
-   * returned by one more call, and then no longer.
+   * Lists the servers, and starts pinging new members. After Serf reaps a member, the member's servers
+   * are returned one last time, and are omitted from later calls.
    */
   list(): ServerList {
     const { serf, clock, completeDeploys } = this.#deps
@@ -76,7 +79,8 @@ export class GossipProvider implements Provider {
     const servers = this.#view
       .serversOf(all, service => completeDeploys.numberOf(service))
       .map(server => ({ agent: this.#pings.agentOf(server.host), ...server }))
-    // A server that a stale record lacks may still be there. So its member counts as unknown.
+    // Treat a live member with a stale record as unknown, because a server that is missing from that
+    // record may still exist.
     const known = all.filter(member => livenessOf(member) !== 'alive' || !recordOf(member).isStale)
     const members = new Map(known.map(member => [member.name, livenessOf(member)]))
     const { invalidTagCount } = this.#view
@@ -100,8 +104,9 @@ export class GossipProvider implements Provider {
   }
 
   /**
-   * Returns the members whose servers are read. Members that have never answered may be invented, so they come last,
-   * and share a limit of servers. Beyond it, a member counts as unknown until it answers.
+   * Returns the members whose servers are listed. A member that has never responded to a ping may be
+   * fake, so such members come last, and together may have at most `UNCONFIRMED_SERVERS_MAX` servers. A
+   * member beyond that limit is treated as unknown until it responds.
    */
   #listedMembers(): SerfMember[] {
     const { serf } = this.#deps

@@ -13,15 +13,15 @@ import type { SerfMember } from '../../../gossip/serf/index.ts'
 import { isContainerAgent } from '../../../cluster/tags/index.ts'
 
 /**
- * The shortest pause between two pings. The pause grows while the member does not answer, and reaches
- * `PAUSE_MS_MAX` after 100 s.
+ * The shortest pause between two pings. The pause grows for as long as the member doesn't respond, and
+ * reaches `PAUSE_MS_MAX` after 100 seconds.
  */
 const PAUSE_MS_MIN = 250
 const PAUSE_MS_MAX = 5_000
 const PAUSE_PER_SILENCE = 1 / 20
 /**
- * Each waiting member makes the next pause this much longer. So invented members cause about 50 repeated
- * pings a second.
+ * The pause between pings is at least this long for each member that is waiting for its next ping. This
+ * limits repeated pings to about 50 per second, however many fake members there are.
  */
 const REPEAT_SPACING_MS = 20
 /** An alert is raised after this time without a response. A single lost packet must not raise it. */
@@ -43,27 +43,27 @@ interface Pinged {
   readonly hasFailed: boolean
   readonly isContainer: boolean
   readonly sinceMs: number
-  /** The agent has answered since the member has joined or failed. */
+  /** True if the member's agent has responded to a ping since the member joined or failed. */
   isConfirmed: boolean
   last: PingResult | undefined
-  /** Ends the pings. */
+  /** Stops pinging this member. */
   abort: AbortController
 }
 
 /**
  * Pings other agents directly, in three cases where gossip is not enough (docs/decisions/0021):
- * - A member is new. Its gossip could be replayed packets, so it is pinged until it answers.
- * - A member has failed. It is pinged continuously, because only its response can bring its servers back.
+ * - A member is new. Its gossip could consist of replayed packets, so it is pinged until it responds.
+ * - A member has failed. It is pinged continuously, because only a response can bring its servers back.
  * - A member runs in a container, and its server is down. The ping shows whether the container has
- *   ended.
+ *   exited.
  */
 export class MemberPings {
   readonly #deps: PingsDeps
   readonly #changes: Listeners
   readonly #members = new Map<string, Pinged>()
-  /** The IP address at which each member has answered last. It stays after the member has left. */
+  /** The IP address at which each member last responded. It is kept after the member leaves. */
   #answeredAt = new Map<string, string | undefined>()
-  /** The number of members that wait for their next ping. */
+  /** The number of members that are waiting for their next ping. */
   #waitingCount = 0
   #isStopped = false
 
@@ -73,13 +73,17 @@ export class MemberPings {
   }
 
   /**
-   * Calls the listener when `agentOf` may have changed. @returns a function that removes the listener
+   * Calls the listener when the result of `agentOf` may have changed.
+   * @returns a function that removes the listener
    */
   onChange(listener: () => void): () => void {
     return this.#changes.add(listener)
   }
 
-  /** Sets the members to track. @param members the other members that have or will have servers */
+  /**
+   * Sets the members to track.
+   * @param members the other members that have or will have servers
+   */
   follow(members: readonly SerfMember[]): void {
     this.#answeredAt = new Map(members.map(({ name }) => [name, this.#answeredAt.get(name)]))
     const present = members.filter(({ status }) => status !== 'left')
@@ -92,12 +96,19 @@ export class MemberPings {
     for (const member of present) this.#follow(member)
   }
 
-  /** Call this when checks of one of the member's servers begin to fail. */
+  /**
+   * Pings the member if its agent runs in a container, to find out whether the container has exited.
+   * Call this when health checks of one of the member's servers start failing.
+   */
   doubt(name: string): void {
     const pinged = this.#members.get(name)
     if (pinged?.isContainer === true) void this.#run(name, pinged)
   }
 
+  /**
+   * Returns the state of a member's agent according to the pings, or undefined if the member isn't
+   * tracked. `gone` means that the agent runs in a container and refused the ping.
+   */
   agentOf(name: string): WantedServer['agent'] {
     const pinged = this.#members.get(name)
     if (pinged === undefined) return undefined
@@ -105,7 +116,10 @@ export class MemberPings {
     return (pinged.hasFailed ? pinged.last === 'answered' : pinged.isConfirmed) ? 'answers' : 'silent'
   }
 
-  /** True if a member has ever answered at its IP address, so it is not invented. Without a cluster key, always true. */
+  /**
+   * Returns true if the member has responded to a ping at its current IP address, which proves that it
+   * isn't fake. Always returns true if there is no cluster key.
+   */
   isReal({ name, ip }: SerfMember): boolean {
     return !this.#deps.hasClusterKey || this.#answeredAt.get(name) === ip
   }
@@ -158,7 +172,8 @@ export class MemberPings {
       const result = await ping(name, pinged.address)
       if (signal.aborted) return
       const before = this.agentOf(name)
-      // After a refused ping, silence changes nothing: only a response replaces `refused`.
+      // Once a ping was refused, keep that result until the member responds. A later timeout doesn't
+      // replace it.
       if (result !== 'silent' || pinged.last !== 'refused') pinged.last = result
       pinged.isConfirmed ||= result === 'answered'
       if (result === 'answered') this.#answeredAt.set(name, pinged.address.ip)
@@ -169,7 +184,7 @@ export class MemberPings {
         Math.min(PAUSE_MS_MAX, (clock.nowMs() - startMs) * PAUSE_PER_SILENCE),
         ++this.#waitingCount * REPEAT_SPACING_MS,
       )
-      await sleep(clock, pauseMs, signal).catch(() => undefined) // aborted
+      await sleep(clock, pauseMs, signal).catch(() => undefined) // rejects only when aborted
       this.#waitingCount--
     }
   }

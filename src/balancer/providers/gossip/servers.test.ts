@@ -26,12 +26,14 @@ test('the servers of a host that has missed a deploy are outdated before the hos
     const servers = view.serversOf(members as unknown as SerfMember[], () => complete)
     return servers.filter(({ isOutdated }) => isOutdated).map(({ host }) => host)
   }
-  expect(outdatedOf(900, { took: 950 }, { took: 900 })).toEqual([]) // a deploy runs
-  expect(outdatedOf(950, { took: 950 }, {})).toEqual([]) // a new agent of web-2 starts
+  expect(outdatedOf(900, { took: 950 }, { took: 900 })).toEqual([]) // A deploy is in progress.
+  expect(outdatedOf(950, { took: 950 }, {})).toEqual([]) // A new agent is starting on web-2.
   expect(outdatedOf(950, { took: 950 }, { took: 900 })).toEqual(['web-2'])
   expect(outdatedOf(950, { took: 950 }, {})).toEqual(['web-2'])
-  expect(outdatedOf(900, { took: 950 }, { took: 900, isOutdated: true })).toEqual(['web-2']) // web-2 has heard of the deploy first
-  expect(outdatedOf(950, { took: 4000000000 }, { took: 950 })).toEqual([]) // a record makes no other host outdated
+  // web-2 learned about the deploy before the load balancer did.
+  expect(outdatedOf(900, { took: 950 }, { took: 900, isOutdated: true })).toEqual(['web-2'])
+  // One host's record can't make another host outdated.
+  expect(outdatedOf(950, { took: 4000000000 }, { took: 950 })).toEqual([])
 })
 
 test('invented members at one address get a limited number of servers, and take none from a later host', () => {
@@ -49,7 +51,8 @@ test('the withdrawn servers of invented members count for the limit', () => {
   const members: SerfMember[] = []
   for (let n = 0; n < 100; n++) {
     const member = { name: `x${n}`, ip: '10.0.0.6', tags: { 'pool.web': '1-512' }, status: 'alive' }
-    members.unshift(member as unknown as SerfMember) // each one takes the room of an earlier one
+    // Each new member displaces the servers of an earlier member.
+    members.unshift(member as unknown as SerfMember)
     view.serversOf(members, () => 0)
   }
   expect(view.serversOf(members, () => 0).length).toBeLessThan(2_000)

@@ -18,8 +18,9 @@ import {
 
 const WITHDRAWN_PER_MEMBER_MAX = 64
 /**
- * When the earlier members have this many servers, at one IP address or in all, a member's tags are not
- * read. A member can invent others, and each of them can announce hundreds of ports.
+ * The maximum number of servers per IP address and in total. Once a limit is reached, the tags of
+ * further members aren't read. The limits exist because a member can invent other members, each of
+ * which can announce hundreds of ports.
  */
 const SERVERS_MAX = { atOneIp: 512, inAll: 20_000 }
 /** Maximum number of invalid tags that are logged. */
@@ -38,24 +39,27 @@ type SerfBackendDefaults = Pick<BalancerSettings, 'plain_pool' | 'pools'>
 export type LoopbackOf = (member: string, port: number) => string | undefined
 
 /**
- * Turns Serf's members into servers for the balancer. Stores each member's servers, because the
- * balancer must also learn which servers are no longer announced.
+ * Converts Serf's members into servers for the load balancer. It remembers each member's servers,
+ * because the load balancer must also learn which servers are no longer announced.
  */
 export class ServerView {
   #settings: SerfBackendDefaults
   readonly #ip: string
   readonly #log: Log
   readonly #loopbackOf: LoopbackOf | undefined
-  /** Maps a member's name to its servers, by `keyOf`. Includes withdrawn servers. */
+  /**
+   * Each member's servers, including withdrawn ones. The outer key is the member's name, and the inner
+   * key comes from `keyOf`.
+   */
   readonly #serversByMember = new Map<string, Map<string, WantedServer>>()
   /** Contains the key `MEMBER POOL` for each host that has missed a deploy of that pool's service. */
   #outdated = new Set<string>()
-  /** The members that counted as failed in the last call. */
+  /** The members that were considered failed during the last call of `serversOf`. */
   #failed = new Set<string>()
   readonly #logged = new Set<string>()
   #invalidTagCount = 0
 
-  /** @param ip this node's address. If it is a loopback address, all members run on this machine */
+  /** @param ip this node's address. If it is a loopback address, all members run on this machine. */
   constructor(settings: SerfBackendDefaults, ip: string, log: Log, loopbackOf?: LoopbackOf) {
     this.#loopbackOf = loopbackOf
     this.#settings = settings
@@ -72,9 +76,9 @@ export class ServerView {
   }
 
   /**
-   * Returns all servers that members announce or have withdrawn, with the state of their
-   * members. The servers of a reaped member are returned once more, then forgotten.
-   * @param completeDeployOf returns the number of a service's last complete deploy
+   * Returns all servers that members announce or have withdrawn, each with its member's liveness. The
+   * servers of a reaped member are returned one last time, and then forgotten.
+   * @param completeDeployOf returns the sequence number of a service's last completed deploy
    */
   serversOf(
     members: readonly SerfMember[],
@@ -98,7 +102,8 @@ export class ServerView {
           'the limit on the number of servers, in total or per IP address, has been reached',
         )
       const own = this.#serversOfMember(member, hasRoom ? this.#readTags(member) : [])
-      // Its withdrawn servers are listed once. Otherwise each invented member would keep 64 of them.
+      // Forget a member that is over the limit after listing its withdrawn servers once. Otherwise,
+      // every fake member would keep up to 64 withdrawn servers in the list.
       if (!hasRoom) this.#serversByMember.delete(member.name)
       countsByIp.set(member.ip, count + own.length)
       servers.push(...own)
@@ -107,8 +112,8 @@ export class ServerView {
   }
 
   /**
-   * A failed member is back only with its whole record. After a reboot, another application can have the port
-   * of an old entry.
+   * Keeps treating a member that came back as failed until its whole record has arrived. The old record
+   * can't be used, because after a reboot another application may be listening on one of its ports.
    */
   #withoutStaleReturns(members: readonly SerfMember[]): SerfMember[] {
     const counted = members.map(member =>
@@ -121,8 +126,8 @@ export class ServerView {
   }
 
   /**
-   * Finds the hosts that have missed a deploy. A host that comes back still has its old record. So the
-   * balancer sees that its servers are outdated, even before the host itself notices.
+   * Finds the hosts that missed a deploy. A host that comes back still has its old record, so the load
+   * balancer sees that its servers are outdated even before the host itself notices.
    */
   #findOutdated(members: readonly SerfMember[], completeDeployOf: (service: string) => number): void {
     const all = members.flatMap(member =>
@@ -132,7 +137,8 @@ export class ServerView {
         key: `${member.name} ${local.pool}`,
       })),
     )
-    // An agent that has just started has not told its version yet, so its host stays as it was.
+    // `took` is 0 if an agent has just started and hasn't reported its version yet. In that case, keep
+    // the host's previous state.
     const outdated = all.filter(({ service, local, key }) =>
       local.took === 0
         ? this.#outdated.has(key)
@@ -200,7 +206,10 @@ export class ServerView {
   }
 }
 
-/** A member that is leaving still counts as alive. */
+/**
+ * Converts a member's Serf status to the liveness of its servers. A member that is leaving still counts
+ * as alive.
+ */
 export function livenessOf({ status }: SerfMember): 'alive' | 'left' | 'failed' {
   return status === 'left' || status === 'failed' ? status : 'alive'
 }

@@ -1,5 +1,6 @@
 /**
- * Sends requests to the Kubernetes API server, in one namespace. An error names the missing permission.
+ * Sends requests to the Kubernetes API server, within one namespace. If a request is forbidden, the
+ * error names the missing permission.
  */
 import * as z from 'zod'
 import { type Clock, messageOf } from '../../../base/tools/index.ts'
@@ -22,7 +23,7 @@ export class KubernetesApi {
   readonly #access: RegistryAccess
   readonly #namespace: string | undefined
 
-  /** @param namespace default: the namespace of the kubeconfig's context, or of the agent's pod */
+  /** @param namespace defaults to the namespace of the kubeconfig's context, or of the agent's pod */
   constructor(clock: Clock, access: RegistryAccess, namespace: string | undefined) {
     this.#client = new HttpClient(clock, () => connectToKubernetes(access))
     this.#access = access
@@ -33,13 +34,17 @@ export class KubernetesApi {
     return this.#namespace ?? (await connectToKubernetes(this.#access)).namespace
   }
 
-  /** @returns undefined if the object does not exist */
+  /**
+   * Fetches one object by name.
+   * @returns undefined if the object does not exist
+   */
   async get<T>(resource: Resource, name: string, schema: z.ZodType<T>, signal: AbortSignal) {
     const path = await this.#pathOf(resource, name)
     try {
       return (await this.#client.ask({ path, signal }, schema)).value
     } catch (failure) {
-      // The 404 of another web server must not count as a response.
+      // Look for Kubernetes' own `NotFound` reason, so that a 404 from some other web server isn't
+      // mistaken for a missing object.
       if (failure instanceof StatusError && failure.find(/"reason": ?"NotFound"/)) return undefined
       throw await this.#explained(failure, `get ${resource}`)
     }
@@ -59,7 +64,10 @@ export class KubernetesApi {
     }
   }
 
-  /** Watches a resource. Yields the events in batches, as they arrive. The API server ends it after `timeoutSeconds`. */
+  /**
+   * Watches a resource, and yields its events in batches as they arrive. The API server closes the
+   * watch after `timeoutSeconds`.
+   */
   async *watch<T>(
     resource: Resource,
     given: Query & { readonly timeoutSeconds: number },
@@ -105,7 +113,8 @@ export class KubernetesApi {
       return new Error(`${cause.message}; the token or certificate is missing, wrong or expired`, {
         cause,
       })
-    // A 403 can also come from an admission rule or a quota. Its own words then say more.
+    // A 403 can also come from an admission rule or a quota. In that case, keep the original error,
+    // because its message is more useful.
     const user = cause.find(/User \\"([\w:@.-]{1,253})\\" cannot /)
     if (cause.status !== 403 || user === undefined) return cause
     return new Error(`${user} needs permission to ${right} in namespace ${await this.namespace()}`, {

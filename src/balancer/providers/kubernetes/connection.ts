@@ -1,6 +1,6 @@
 /**
- * Finds the Kubernetes API server and the agent's credentials. The sources, in this order: the settings,
- * `KUBECONFIG`, the pod's service account, `~/.kube/config`.
+ * Finds the Kubernetes API server and the agent's credentials. The sources are tried in this order: the
+ * settings, `KUBECONFIG`, the pod's service account, and `~/.kube/config`.
  */
 import { isIPv6 } from 'node:net'
 import { join } from 'node:path'
@@ -36,7 +36,7 @@ export async function connectToKubernetes(
   const endpoints = addresses.map(address => toEndpoint(address, 6443, true))
   const own = await readTls(given)
   const token = await readToken(given.token_file)
-  // kubectl sends no secret without TLS, either.
+  // Like kubectl, don't send the kubeconfig's credentials over a connection without TLS.
   const found = endpoints.every(({ usesTls }) => usesTls) ? profile?.authorization : undefined
   const authorization = token === undefined ? found : `Bearer ${token}`
   return {
@@ -59,10 +59,11 @@ async function readProfile({ settings, env, distrustOf }: Access): Promise<KubeP
   const named = kubeconfig === undefined ? env['KUBECONFIG']?.split(':').filter(Boolean) : [kubeconfig]
   if (named === undefined && context === undefined) {
     if (env['KUBERNETES_SERVICE_HOST'] !== undefined) return await readServiceAccount(env, needsUser)
-    if (address !== undefined) return undefined // the file in the home may be for another cluster
+    if (address !== undefined) return undefined // `~/.kube/config` may be for another cluster
   }
   const paths = named ?? [join(env['HOME'] ?? '/', '.kube/config')]
-  // A kubeconfig can make root send any file to any server.
+  // Only read trusted files, because a kubeconfig can make the agent, which runs as root, send any file
+  // to any server.
   const assertTrusted = (path: string) => {
     const distrust = distrustOf?.(path)
     if (distrust !== undefined) throw new Error(distrust)

@@ -6,8 +6,8 @@ import type { KubernetesApi } from './api.ts'
 import { KubernetesService } from './slices.ts'
 
 /**
- * The search for a service's deployment is repeated only at this interval, because the list of all
- * deployments can have megabytes.
+ * How often the search for a service's deployment is repeated. The result is cached in between, because
+ * the list of all deployments can be several megabytes.
  */
 const SEARCH_EVERY_MS = 30_000
 const SETTING = 'from.kubernetes.deployment'
@@ -56,9 +56,9 @@ export class DeploymentWorkload implements Workload {
   }
 
   /**
-   * Reads the deployment's replicas, rollout and autoscaler. Fails if the agent has no permission to
-   * list HorizontalPodAutoscalers. Otherwise Muster and an unseen autoscaler could both scale the
-   * deployment.
+   * Reads the deployment's replicas, rollout and autoscaler. This fails if the agent isn't allowed to
+   * list HorizontalPodAutoscalers, because Muster and an autoscaler that it can't see could otherwise
+   * both scale the deployment.
    */
   async observe(signal: AbortSignal): Promise<WorkloadState> {
     const deployment = await this.read(signal)

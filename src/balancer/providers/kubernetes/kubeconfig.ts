@@ -1,4 +1,4 @@
-/** Reads kubeconfig files by the rules of kubectl. */
+/** Reads kubeconfig files, following the same rules as kubectl. */
 import { dirname, resolve } from 'node:path'
 import { parse } from 'yaml'
 import * as z from 'zod'
@@ -46,15 +46,15 @@ interface KubeconfigOptions {
   readonly context: string | undefined
   /** False if Muster's settings provide the credentials. The kubeconfig's user is then not read. */
   readonly needsUser: boolean
-  /** Throws if root must not read a file that the kubeconfig names. */
+  /** Throws if a file that the kubeconfig refers to isn't safe for the agent to read as root. */
   readonly assertTrusted: (path: string) => void
 }
 
 /**
  * Reads one context from kubeconfig files. If several files define the same name, the first file wins.
  * Missing files are skipped.
- * @returns undefined if no file exists
- * @throws an error with a message for the operator, which shows no secret
+ * @returns undefined if none of the files exists
+ * @throws an error with a message for the operator. The message never contains secrets.
  */
 export async function readKubeconfig(
   paths: readonly string[],
@@ -100,7 +100,7 @@ async function readOneFile(file: string) {
   try {
     return [{ file, content: Kubeconfig.parse(parse(text, { logLevel: 'error' })) }]
   } catch {
-    // The parser's message would show lines of the file.
+    // Don't pass on the parser's error, because it quotes lines of the file, which may contain secrets.
     throw new Error(`${file} is not a valid kubeconfig; "kubectl config view" shows why`)
   }
 }
@@ -121,7 +121,10 @@ function textOf({ title, values }: Item, key: string): string | undefined {
   return value || undefined
 }
 
-/** Returns the path in an entry's `key`. A relative path starts at the kubeconfig's directory. */
+/**
+ * Returns the absolute path that is stored under `key` in a kubeconfig entry, or undefined if the key
+ * isn't set. A relative path is resolved against the kubeconfig's directory.
+ */
 function pathOf(item: Item, key: string): string | undefined {
   const path = textOf(item, key)
   return path && resolve(dirname(item.file), path)

@@ -1,4 +1,4 @@
-/** The provider `kubernetes`: the endpoints of a service, from its EndpointSlices. */
+/** Implements the `kubernetes` provider, which reads a service's endpoints from its EndpointSlices. */
 import * as z from 'zod'
 import { type Clock, quoteLine, type Random } from '../../../base/tools/index.ts'
 import type { From } from '../../pool/schema.ts'
@@ -12,7 +12,10 @@ import { KubernetesService, Slice, toEntries, whyEmpty } from './slices.ts'
 type FromKubernetes = NonNullable<From['kubernetes']>
 
 const SLICES_MAX = 10_000
-/** A watch lasts a random time, as in client-go. Otherwise all pools renew theirs together, and a change waits for seconds. */
+/**
+ * The range from which each watch's duration is picked at random, as in client-go. With a fixed
+ * duration, all pools would renew their watches at once, which can delay a change by seconds.
+ */
 const WATCH_SECONDS = { min: 20, max: 30 }
 
 const Event = z.discriminatedUnion('type', [
@@ -52,11 +55,11 @@ class KubernetesRegistry implements Registry {
   }
 
   /**
-   * Yields the service's endpoints after each change of its EndpointSlices.
+   * Yields the service's endpoints after each change to its EndpointSlices.
    *
-   * The Service object is not watched. It is read with each new watch, and when the slices change their
-   * ports or are empty. Reading it also shows whether the API server has lost its etcd. A watch would
-   * just stay silent in that case.
+   * The Service object is not watched. It is read at the start of each watch, and whenever the slices
+   * change their ports or are empty. Reading it also reveals whether the API server has lost its etcd,
+   * in which case a watch would just stay silent.
    */
   async *watch(signal: AbortSignal): AsyncGenerator<Entries> {
     let service: KubernetesService | undefined
@@ -71,8 +74,9 @@ class KubernetesRegistry implements Registry {
   }
 
   /**
-   * Lists the EndpointSlices, watches them, and yields all of them after each change. Ends when the last
-   * `resourceVersion` may no longer be valid. The next call then lists all slices again.
+   * Lists the EndpointSlices, watches them, and yields the full set after each change. The generator
+   * finishes when the last `resourceVersion` may no longer be valid, so that the next call lists all
+   * slices again.
    */
   async *#followSlices(signal: AbortSignal) {
     const labelSelector = `kubernetes.io/service-name=${this.#name}`
@@ -96,14 +100,16 @@ class KubernetesRegistry implements Registry {
         if (events.some(({ type }) => type !== 'BOOKMARK'))
           yield { slices: [...slices.values()], isNewWatch: false }
       }
-      // After a loss of data, the API server ends its watches. For a version that is too high, it sends no bookmark.
+      // Start over with a new list if the watch closed early or sent nothing, because both can mean
+      // that the API server lost its data. It then closes its watches, and sends no bookmark for a
+      // `resourceVersion` that is too high.
       if (!hasAnswered || this.#clock.nowMs() - beganMs < 0.9 * timeoutSeconds * 1_000) return
     }
   }
 
   /**
-   * Throws for an error event of a watch, except for 410. That code only says that the `resourceVersion`
-   * is too old, which is no failure.
+   * Throws for a watch's error event, unless its code is 410. A 410 only means that the
+   * `resourceVersion` is too old, which is not a failure.
    */
   #endWith({ code, message }: { code: number; message?: string | undefined }): void {
     if (code === 410) return
@@ -125,7 +131,9 @@ class KubernetesRegistry implements Registry {
       }
     const found = toEntries(service, slices, this.#port)
     if (found.entries.length > 0) return found
-    // Only `scale` needs the right to read deployments. Without it, an empty service gets a warning.
+    // Ignore errors, because only the `scale` setting requires permission to read deployments. Without
+    // that permission, a service that was scaled to zero is reported with a warning, like any other
+    // empty service.
     const deployment = await this.workload.read(signal).catch(() => undefined)
     return { ...found, whyEmpty: whyEmpty(service), isScaledToZero: deployment?.spec.replicas === 0 }
   }

@@ -1,4 +1,4 @@
-/** Turns a service and its EndpointSlices into entries. Pure. */
+/** Converts a Kubernetes service and its EndpointSlices into entries. This file does no I/O. */
 import * as z from 'zod'
 import { joinNames, quoteLine } from '../../../base/tools/index.ts'
 import type { Entries, Entry } from '../registry.ts'
@@ -22,7 +22,7 @@ export const KubernetesService = z.object({
 export type KubernetesService = z.output<typeof KubernetesService>['spec']
 
 const Endpoint = z.object({
-  // Only the first address counts, as for kube-proxy.
+  // Only the first address is used, as in kube-proxy.
   addresses: z.tuple([z.string()], z.unknown()),
   conditions: z
     .object({
@@ -35,8 +35,8 @@ const Endpoint = z.object({
 })
 
 /**
- * Parses an EndpointSlice. Each slice is parsed only once, when it arrives. So a change costs the work
- * for the 100 endpoints of one slice, and not for all endpoints of the service.
+ * Parses an EndpointSlice. Each slice is parsed only once, when it arrives, so a change only requires
+ * parsing the 100 endpoints of one slice rather than all of the service's endpoints.
  */
 export const Slice = z
   .object({
@@ -65,15 +65,16 @@ function toEndpoint(given: unknown) {
   if (data === undefined) return undefined
   const { ready, serving, terminating } = data.conditions ?? {}
   const stopping = (serving ?? ready) === true ? 'stopping-but-serving' : 'stopping'
-  // With `publishNotReadyAddresses`, a pod that stops is still `ready`.
+  // Check `terminating` first, because with `publishNotReadyAddresses` a terminating pod is still
+  // marked `ready`.
   const condition: Condition = terminating ? stopping : ready === false ? 'unready' : 'ready'
   return { pod: data.targetRef?.name, host: data.addresses[0], condition }
 }
 
 /**
- * Turns the endpoints of a service into entries. While no pod is ready, terminating pods that are still
- * serving stay in traffic, as with kube-proxy.
- * @param wanted the name or the number of a port of the service
+ * Converts the endpoints of a service into entries. While no pod is ready, terminating pods that are
+ * still serving stay in rotation, as with kube-proxy.
+ * @param wanted the name or number of the service port to use
  * @throws if it is not clear which port is meant
  */
 export function toEntries(
@@ -111,9 +112,9 @@ export function toEntries(
 }
 
 /**
- * Returns a slice's endpoints, but leaves out pods in the service's second IP family. A dual-stack
+ * Returns a slice's endpoints, without the pods in the service's second IP family, because a dual-stack
  * service lists each pod twice.
- * @param first the service's first IP family. Undefined if no slice has it
+ * @param first the service's first IP family, or undefined if no slice uses it
  */
 function inFirstFamily(slice: Slice, first: string | undefined) {
   const isSecond = first !== undefined && slice.addressType !== first
@@ -142,7 +143,7 @@ function portNameOf(
   throw new Error(`${problem}; choose one with from.kubernetes.port`)
 }
 
-/** Says why a service has no endpoint. */
+/** Returns a message that explains why a service has no endpoints. */
 export function whyEmpty({ selector = {} }: KubernetesService): string {
   const labels = Object.entries(selector).map(pair => pair.join('='))
   return labels.length === 0

@@ -7,8 +7,8 @@ import { connectToNomad } from './connection.ts'
 type Right = 'read-job' | 'list-jobs' | 'scale-job'
 
 /**
- * A client for one namespace of Nomad. It never uses Nomad's `stale` mode, because a new Nomad server
- * answers a stale request with an empty list.
+ * A client for one Nomad namespace. It never uses Nomad's `stale` mode, because a new Nomad server
+ * responds to a stale request with an empty list.
  */
 export class NomadApi {
   readonly namespace: string
@@ -23,7 +23,7 @@ export class NomadApi {
 
   /**
    * Sends a request to Nomad.
-   * @param right the ACL capability that the error names if Nomad refuses the request
+   * @param right the ACL capability to mention in the error message if Nomad refuses the request
    * @throws an error with a message for the operator
    */
   async ask<T>(request: HttpRequest, schema: z.ZodType<T>, right: Right = 'read-job'): Promise<T> {
@@ -34,7 +34,10 @@ export class NomadApi {
     }
   }
 
-  /** Follows a list. @throws an error for the operator */
+  /**
+   * Yields a list immediately and after each change, using blocking queries.
+   * @throws an error with a message for the operator
+   */
   async *follow(request: HttpRequest): AsyncGenerator<ListResponse> {
     try {
       yield* blockingQuery(this.#client, this.#placed(request), 'x-nomad-index')

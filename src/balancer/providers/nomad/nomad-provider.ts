@@ -1,4 +1,7 @@
-/** The provider `nomad`: the services that jobs register with `provider = "nomad"`. */
+/**
+ * Implements the `nomad` provider, which lists the services that jobs register with
+ * `provider = "nomad"`.
+ */
 import * as z from 'zod'
 import type { From } from '../../pool/schema.ts'
 import { asDraining, hasTags, readInstances, stepsTo, without } from '../instances.ts'
@@ -11,15 +14,16 @@ import { NomadWorkload } from './nomad-workload.ts'
 type Wish = NonNullable<From['nomad']>
 
 /**
- * The time limit for asking Nomad why allocations have disappeared. The new server list is delayed by up
- * to this time, which is shorter than a usual `shutdown_delay`.
+ * The time limit for asking Nomad why allocations disappeared. The question delays the new server list,
+ * so the limit is shorter than a typical `shutdown_delay`.
  */
 const LOOKUP_MS_MAX = 1_500
 const JOBS_MAX = 16
 
 /**
- * One entry in Nomad's list of a service. It has no health status, and a task is listed before it
- * listens. So only the balancer's probe and checks decide whether the task gets traffic.
+ * One entry in Nomad's list of a service's instances. An entry has no health status, and Nomad lists a
+ * task before it starts listening, so only the load balancer's probe and health checks decide whether
+ * the task gets traffic.
  */
 const Registration = z
   .object({
@@ -57,7 +61,7 @@ class NomadRegistry implements Registry {
   readonly workload: NomadWorkload
   readonly #wish: Wish
   readonly #api: NomadApi
-  /** The instances of the last list. */
+  /** The instances in the previous list. */
   #listed: readonly Registration[] = []
 
   constructor(wish: Wish, context: PoolContext) {
@@ -100,7 +104,7 @@ class NomadRegistry implements Registry {
 
   /**
    * Returns the instances in `gone` whose allocations Nomad is stopping on purpose. The other instances
-   * may still run: their node may only be cut off, or Nomad may have lost its data.
+   * may still be running, because their node may just be unreachable, or Nomad may have lost its data.
    */
   async #stoppedOf(gone: readonly Registration[], signal: AbortSignal): Promise<Registration[]> {
     const jobs = [...new Set(gone.map(({ job }) => job))].slice(0, JOBS_MAX)
@@ -121,8 +125,8 @@ class NomadRegistry implements Registry {
 }
 
 /**
- * True if an allocation has ended, or is being stopped on purpose. False on a lost node: Nomad marks
- * those allocations to stop, too, but they may still run.
+ * Returns true if an allocation has exited or is being stopped on purpose. Returns false if its node is
+ * lost: Nomad marks such allocations to be stopped too, but they may still be running.
  */
 function isStopped({ DesiredStatus, ClientStatus }: z.output<typeof Allocations>[number]): boolean {
   if (ClientStatus === 'lost' || ClientStatus === 'unknown') return false

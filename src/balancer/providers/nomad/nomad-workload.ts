@@ -5,9 +5,9 @@ import { hasTags } from '../instances.ts'
 import type { Workload, WorkloadState } from '../workload.ts'
 import { jobPath, type NomadApi } from './nomad-api.ts'
 
-/** A search for the service's job reads at most this many jobs. */
+/** The maximum number of jobs to read when searching for the job that defines the service. */
 const SEARCHED_JOBS_MAX = 50
-/** The pause between two searches. */
+/** The minimum time between two searches for the service's job. */
 const SEARCH_PAUSE_MS = 30_000
 /**
  * The time limit for asking Nomad whether a service was scaled to zero on purpose. An empty server list
@@ -69,17 +69,18 @@ export interface WorkloadWish {
   readonly tags?: readonly string[] | undefined
   readonly job?: string | undefined
   readonly group?: string | undefined
-  /** The settings that name the job and the group, for errors. */
+  /** The names of the settings that select the job and the group, for use in error messages. */
   readonly keys: { readonly job: string; readonly group: string }
 }
 
-/** The task group that runs a service. */
+/** Observes and scales the Nomad task group that runs a service. */
 export class NomadWorkload implements Workload {
   readonly #api: NomadApi
   readonly #wish: WorkloadWish
   readonly #clock: Clock
   /**
-   * The jobs that last ran instances of the service. They are kept while the service has no instance.
+   * The IDs of the jobs that last ran instances of the service. They are remembered while the service
+   * has no instances.
    */
   #jobs: readonly string[] = []
   /** True if the group's count was 0 when it was last read. */
@@ -92,9 +93,13 @@ export class NomadWorkload implements Workload {
     this.#clock = clock
   }
 
-  /** Records which jobs run the service. @param jobs the job of each instance in a new list */
+  /**
+   * Records which jobs run the service.
+   * @param jobs the job ID of each instance in a new list
+   */
   noteJobs(jobs: readonly string[]): void {
-    // A job at count 0 has no instance. Another job that takes the name must not be scaled in its place.
+    // Keep remembering a job that was scaled to 0, even though it has no instances. Otherwise, another
+    // job that registers the same service name would be scaled in its place.
     const asleep = this.#isAsleep ? this.#jobs : []
     if (jobs.length > 0) this.#jobs = [...new Set([...asleep, ...jobs])].sort()
   }
@@ -102,10 +107,11 @@ export class NomadWorkload implements Workload {
   async observe(signal: AbortSignal): Promise<WorkloadState> {
     const { job, group } = await this.#find(signal)
     const last = await this.#api.ask({ path: jobPath(job.ID, '/deployment'), signal }, Deployment)
-    // Nomad refuses a new count during each deployment. A higher count starts one, too.
+    // Nomad refuses to change the count while a deployment is in progress. Raising the count also
+    // starts a deployment.
     const isDeploying =
       last?.JobCreateIndex === job.CreateIndex && !ENDED_DEPLOYMENTS.includes(last.Status)
-    // Without a policy, the block `scaling` only sets limits.
+    // A `scaling` block without a policy only sets limits, so it doesn't count as another autoscaler.
     const hasPolicy = group.Scaling?.Enabled && Object.keys(group.Scaling.Policy ?? {}).length > 0
     return {
       name: `group ${group.Name} of Nomad job ${job.ID}`,
@@ -116,9 +122,9 @@ export class NomadWorkload implements Workload {
   }
 
   /**
-   * Sets the group's count.
-   * @throws also if the number is outside the limits in the group's `scaling` block. The count has then
-   * been set to the nearest limit
+   * Sets the task group's count.
+   * @throws if the request fails, or if `replicas` is outside the limits in the group's `scaling`
+   *   block. In the latter case, the count is first set to the nearest limit.
    */
   async scaleTo(replicas: number, signal: AbortSignal): Promise<void> {
     const { job, group } = await this.#find(signal)
@@ -126,10 +132,12 @@ export class NomadWorkload implements Workload {
     const Count = Math.max(Min, Math.min(Max, replicas))
     const body = { Count, Target: { Group: group.Name }, Message: 'set by Muster' }
     const request = { method: 'POST', path: jobPath(job.ID, '/scale'), body, signal }
-    // Each call makes a new version of the job.
+    // Skip the request if the count is already right, because every scale request creates a new version
+    // of the job.
     if (Count !== group.Count)
       await this.#api.ask(request, z.unknown(), 'scale-job').catch((failure: unknown) => {
-        // The next `observe` names that deployment.
+        // Ignore a refusal that is caused by an active deployment, because the next `observe` reports
+        // that deployment.
         if (!(failure instanceof StatusError && failure.find(/active deployment/))) throw failure
       })
     if (Count !== replicas)
@@ -139,8 +147,8 @@ export class NomadWorkload implements Workload {
   }
 
   /**
-   * True if the group's count is 0. Returns false if Nomad fails or does not answer in time. Never
-   * throws.
+   * Returns true if the task group's count is 0. If Nomad fails or doesn't respond in time, it returns
+   * false instead of throwing.
    */
   async isScaledToZero(signal: AbortSignal): Promise<boolean> {
     const found = await this.#find(signal, LOOKUP_MS_MAX).catch(() => undefined)
@@ -162,7 +170,7 @@ export class NomadWorkload implements Workload {
       throw new Error(
         `the jobs ${namesOf(ids)} all register the service ${service}; choose one with ${keys.job}`,
       )
-    this.#isAsleep = false // a job that is deleted or stopped gives way
+    this.#isAsleep = false // so that another job can replace a deleted or stopped one
     const job = await read(id)
     if (job.Stop) throw new Error(`Nomad job ${quoteLine(id)} is stopped`)
     if (job.Type !== 'service')
@@ -176,7 +184,8 @@ export class NomadWorkload implements Workload {
 
   #groupIn({ ID, TaskGroups }: Job): Group {
     const { group: named, service, keys } = this.#wish
-    // A job can compute the name of its service at run time.
+    // If the job has only one group, use it without comparing service names, because a job can compute
+    // its service's name at run time.
     const fits = (group: Group) =>
       named === undefined ? TaskGroups.length === 1 || this.#hasService(group) : group.Name === named
     const [group, second] = TaskGroups.filter(fits)
@@ -195,8 +204,8 @@ export class NomadWorkload implements Workload {
   }
 
   /**
-   * Searches Nomad's jobs for the job that defines the service. This is needed when no instance shows
-   * the job, for example if the agent starts while the count is 0.
+   * Searches Nomad's jobs for the one that defines the service. This is needed when there is no
+   * instance from which to learn the job, for example if the agent starts while the count is 0.
    */
   async #search(read: (id: string) => Promise<Job>, signal: AbortSignal): Promise<void> {
     if (this.#clock.nowMs() < this.#nextSearchMs) return

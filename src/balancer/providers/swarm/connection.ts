@@ -30,7 +30,7 @@ export async function connectToSwarm(access: RegistryAccess): Promise<Connection
   const given = settings.swarm ?? {}
   if (env['DOCKER_CUSTOM_HEADERS'] !== undefined)
     throw new Error('DOCKER_CUSTOM_HEADERS is not supported; unset it')
-  // For Docker, each value switches these variables on, also 0.
+  // Docker treats these environment variables as enabled whatever their value is, even 0.
   const isTlsInEnv = (env['DOCKER_TLS_VERIFY'] ?? env['DOCKER_TLS']) !== undefined
   const usesTls = isTlsInEnv || asksForTls(given)
   const endpoints = (given.address ?? [await defaultAddress(access)]).map(address => {
@@ -46,8 +46,8 @@ export async function connectToSwarm(access: RegistryAccess): Promise<Connection
 }
 
 /**
- * Returns the API's path prefix: `/v1.44` for `DOCKER_API_VERSION=1.44`. Without that variable the
- * prefix is empty, and each engine uses its own API version.
+ * Returns the API's path prefix, such as `/v1.44` for `DOCKER_API_VERSION=1.44`. Without that
+ * environment variable the prefix is empty, and each Docker daemon uses its own API version.
  */
 export function versionPrefix(env: Env): string {
   const version = env['DOCKER_API_VERSION']?.replace(/^v/, '')
@@ -73,7 +73,7 @@ async function currentContext(env: Env): Promise<string | undefined> {
     const text = await readSmallFile(join(configDirectory(env), 'config.json'))
     return ClientConfig.parse(JSON.parse(text)).currentContext
   } catch {
-    return undefined // Docker, too, goes on without this file
+    return undefined // Docker also continues without this file
   }
 }
 

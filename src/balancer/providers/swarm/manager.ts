@@ -1,4 +1,4 @@
-/** The calls to Swarm's managers. */
+/** Sends requests to Swarm's manager nodes. */
 import * as z from 'zod'
 import { type Clock, groupBy, sleep, withTimeout } from '../../../base/tools/index.ts'
 import { HttpClient, type HttpRequest, StatusError } from '../../../base/outbound/index.ts'
@@ -7,9 +7,9 @@ import { Node, SwarmService } from './responses.ts'
 import { connectToSwarm, versionPrefix } from './connection.ts'
 
 /**
- * The interval at which tasks are polled. Swarm sends no events for the tasks of other nodes. A task on
- * an overlay network gets its SIGTERM 2 s after Swarm has decided to stop it. This short interval leaves
- * most of those 2 s for the open requests.
+ * The interval at which tasks are polled, because Swarm sends no events for the tasks of other nodes. A
+ * task on an overlay network gets SIGTERM 2 seconds after Swarm decides to stop it. Polling this often
+ * leaves most of that time for open requests to finish.
  */
 const ROUND_MS = 500
 /**
@@ -17,21 +17,27 @@ const ROUND_MS = 500
  */
 const ROUND_MS_MAX = 120_000
 
-/** A list whose items are checked later, one by one. */
+/** A list whose items are validated later, one by one. */
 const Items = z
   .array(z.unknown())
   .nullable()
   .transform(items => items ?? [])
 
-/** Swarm has no service with this name. */
+/** Thrown if Swarm has no service with the requested name. */
 export class NoServiceError extends Error {}
 
-/** A client of Swarm's managers. Each error message fits into a sentence for the operator. */
+/**
+ * A client for Swarm's manager nodes. Every error message can be embedded in a sentence for the
+ * operator.
+ */
 export class Manager {
   readonly #clock: Clock
   readonly #env: RegistryAccess['env']
   readonly #client: HttpClient
-  /** The next polling round, which services can still join. Cleared when its request is sent. */
+  /**
+   * The next polling round, which more services can still join. It is cleared when the round's request
+   * is sent.
+   */
   #round: Round | undefined
 
   constructor(clock: Clock, access: RegistryAccess) {
@@ -41,9 +47,10 @@ export class Manager {
   }
 
   /**
-   * Reads a service. Uses the engine's own API version, because an older version omits fields of `Spec`.
-   * @returns the parsed service, and the raw text of the response
-   * @throws NoServiceError
+   * Reads a service. The request uses the Docker daemon's own API version, because an older version
+   * would omit fields of `Spec`.
+   * @returns the parsed service, and the raw body of the response
+   * @throws NoServiceError if the service doesn't exist
    */
   async service(name: string, signal: AbortSignal) {
     const missing = () =>
@@ -56,7 +63,8 @@ export class Manager {
         throw hasStatus(failure, 404) ? missing() : failure
       },
     )
-    // Without this name, Swarm answers with a service whose ID begins with it. Its names ignore case.
+    // If no service has this name, Swarm may return a service whose ID begins with it, so compare the
+    // names. Swarm's names are case-insensitive.
     if (service.Spec.Name.toLowerCase() !== name.toLowerCase()) throw missing()
     return { service, text }
   }
@@ -85,9 +93,9 @@ export class Manager {
   }
 
   /**
-   * Waits for the next polling round, and returns the service's tasks with the desired state `running`.
-   * A round is a single request for all services. It leaves out old tasks, of which Swarm keeps four for
-   * each replica.
+   * Waits for the next polling round, and returns the service's tasks whose desired state is `running`.
+   * A round is a single request for all services. It leaves out old tasks, because Swarm keeps four of
+   * those for each replica.
    */
   async nextWantedTasks(serviceId: string, signal: AbortSignal): Promise<unknown[]> {
     this.#round ??= this.#startRound(signal)
@@ -98,7 +106,8 @@ export class Manager {
     try {
       return (await withTimeout(round.tasks, limits)).get(serviceId) ?? []
     } catch (failure) {
-      // The pool that has started the round has stopped, or one of the services is gone.
+      // If the pool that started the round was stopped, or one of the round's services no longer
+      // exists, fall back to a separate request for this service.
       if (!round.signal.aborted && !hasStatus(failure, 404)) throw failure
       return await this.#wantedTasks([serviceId], signal)
     }
@@ -121,7 +130,8 @@ export class Manager {
 
   async #list(kind: 'nodes' | 'tasks', filters: Filters, signal: AbortSignal): Promise<unknown[]> {
     const given = Object.entries(filters)
-    if (given.some(([, values]) => values.length === 0)) return [] // for Swarm, that is no filter
+    // Swarm would treat an empty filter as no filter.
+    if (given.some(([, values]) => values.length === 0)) return []
     const sets = given.map(([key, values]) => [key, Object.fromEntries(values.map(id => [id, true]))])
     const query = { filters: JSON.stringify(Object.fromEntries(sets)) }
     const path = `${versionPrefix(this.#env)}/${kind}`
@@ -143,7 +153,7 @@ type Filters = Readonly<Record<string, readonly string[]>>
 
 interface Round {
   readonly serviceIds: Set<string>
-  /** The signal of the pool that has started the round. */
+  /** The abort signal of the pool that started the round. */
   readonly signal: AbortSignal
   /** The tasks, by the ID of their service. */
   readonly tasks: Promise<ReadonlyMap<unknown, unknown[]>>

@@ -24,7 +24,7 @@ export const Task = z.object({
   ID: id,
   /** The task's replica number. Missing for a global service. */
   Slot: z.number().optional(),
-  /** Missing until the task has a node. */
+  /** Empty until the task is assigned to a node. */
   NodeID: z.string().default(''),
   DesiredState: z.string(),
   Status: z.object({
@@ -42,7 +42,7 @@ export const Task = z.object({
   NetworksAttachments: listOf(
     z.object({
       Network: z.object({ Spec: z.object({ Name: z.string(), Ingress: z.boolean().optional() }) }),
-      /** Addresses with their network, such as `10.0.1.5/24`. */
+      /** The task's addresses in CIDR notation, such as `10.0.1.5/24`. */
       Addresses: listOf(z.string()),
     }),
   ),

@@ -1,4 +1,4 @@
-/** The provider `swarm`: the tasks of one service of Docker Swarm. */
+/** Implements the `swarm` provider, which lists the tasks of one Docker Swarm service. */
 import { isDeepStrictEqual } from 'node:util'
 import { interfaceIps, quoteLine } from '../../../base/tools/index.ts'
 import type { From } from '../../pool/schema.ts'
@@ -11,15 +11,16 @@ import { isWanted, toEntries } from './tasks.ts'
 import { serviceWorkload } from './workload.ts'
 
 /**
- * The interval at which the addresses of the nodes and the balancer are read again. They seldom change.
+ * The interval at which the IP addresses of the Swarm nodes and of the load balancer are read again.
+ * They rarely change.
  */
 const REFRESH_MS = 30_000
 
 type FromSwarm = NonNullable<From['swarm']>
 
 /**
- * One `Manager` for each settings object. All pools of a balancer have the same settings, so they share
- * a `Manager` and its polling rounds.
+ * One `Manager` for each settings object. All pools of a load balancer have the same settings, so they
+ * share a `Manager` and its polling rounds.
  */
 const managers = new WeakMap<PoolContext['settings'], Manager>()
 
@@ -37,7 +38,7 @@ export function swarmRegistry(from: FromSwarm, context: PoolContext): Required<R
   }
 }
 
-/** Follows the tasks of a service, until a call fails. */
+/** Polls the tasks of a service until a request to Swarm fails. */
 class ServiceWatch {
   readonly #manager: Manager
   readonly #from: FromSwarm
@@ -59,7 +60,8 @@ class ServiceWatch {
   async *lists(): AsyncGenerator<Entries> {
     let service = await this.#service()
     const { ID } = service
-    // Only the first look has the old tasks. Those that stop or are lost are among them.
+    // Only the first request fetches old tasks as well. They are needed because they include the tasks
+    // that are still stopping or are on a lost node.
     let items = await this.#manager.tasks({ service: [ID] }, this.#signal)
     let last: Entries | undefined
     try {
@@ -77,15 +79,17 @@ class ServiceWatch {
       }
     } catch (failure) {
       if (!(await this.#isRemoval(failure))) throw failure
-      // Other services will get the addresses of its tasks.
+      // The service was removed. Drain and remove its servers right away, because Swarm will give their
+      // addresses to other services.
       yield { entries: [...this.#entries.values()].map(drained), isScaledToZero: true }
       yield { entries: [], isScaledToZero: true }
     }
   }
 
   /**
-   * True if the failure means that the service was really removed. A manager that has lost its data also
-   * reports an unknown service. But such a manager does not know the nodes either, so this checks them.
+   * Returns true if the failure means that the service was really removed. A manager that has lost its
+   * data also reports the service as unknown, but it wouldn't know the nodes either, so this checks
+   * that the nodes still exist.
    */
   async #isRemoval(failure: unknown): Promise<boolean> {
     if (!hasStatus(failure, 404) && !(failure instanceof NoServiceError)) return false
@@ -103,7 +107,8 @@ class ServiceWatch {
   }
 
   /**
-   * Polls the tasks with the desired state `running`, plus all other tasks that had an entry last time.
+   * Polls the tasks whose desired state is `running`, plus any other tasks that had an entry in the
+   * previous poll.
    */
   async #nextTasks(serviceId: string): Promise<unknown[]> {
     const wanted = await this.#manager.nextWantedTasks(serviceId, this.#signal)
@@ -130,7 +135,8 @@ class ServiceWatch {
     for (const [id, entry] of found)
       if (typeof entry === 'string') refused.push(entry)
       else entries.set(id, entry)
-    // A task can end between two looks. It drains once, so that its end is not taken for a loss of data.
+    // A task can exit between two polls. List it once as draining, so that its disappearance isn't
+    // mistaken for data loss in Swarm.
     const ended = [...this.#entries].flatMap(([id, entry]) => (entries.has(id) ? [] : drained(entry)))
     this.#entries = entries
     const problem = quoteLine(tasks.find(task => isWanted(task) && task.Status.Err)?.Status.Err)
@@ -139,8 +145,8 @@ class ServiceWatch {
   }
 
   /**
-   * Reads the Swarm nodes on which these tasks run. A ready node is not read again while its tasks have
-   * the desired state `running`. Swarm changes that state when a node goes down.
+   * Reads the Swarm nodes on which these tasks run. A ready node isn't read again while the desired
+   * state of its tasks is `running`, because Swarm changes that state when a node goes down.
    */
   async #readNodesOf(tasks: readonly Task[]): Promise<void> {
     const isSure = (task: Task) =>

@@ -1,4 +1,4 @@
-/** Turns the tasks of a service into entries. Pure. */
+/** Converts the tasks of a Swarm service into entries. This file does no I/O. */
 import { BlockList, isIP } from 'node:net'
 import { joinNames, parseHostPort, quoteLine } from '../../../base/tools/index.ts'
 import type { Entry } from '../registry.ts'
@@ -8,14 +8,17 @@ export interface TaskContext {
   readonly service: string
   /** The port on which the application listens in its container. */
   readonly port: number
-  /** The network that the operator has chosen. */
+  /** The network that the operator chose in `from.swarm.network`, if any. */
   readonly network: string | undefined
   readonly nodes: ReadonlyMap<string, Node>
-  /** The addresses of the balancer's interfaces. */
+  /** The IP addresses of the load balancer's network interfaces. */
   readonly ownIps: readonly string[]
 }
 
-/** Maps the ID of each serving task to its entry, or to a text that says why it cannot be reached. */
+/**
+ * Maps the ID of each serving task to its entry, or to a message that says why the task can't be
+ * reached.
+ */
 export function toEntries(tasks: readonly Task[], context: TaskContext): Map<string, Entry | string> {
   const running = tasks.filter(({ Status }) => Status.State === 'running')
   const filledSlots = new Set(running.filter(isWanted).flatMap(({ Slot }) => Slot ?? []))
@@ -24,7 +27,8 @@ export function toEntries(tasks: readonly Task[], context: TaskContext): Map<str
     const node = context.nodes.get(task.NodeID)
     const state = stateOf(task, node, filledSlots)
     if (state === undefined) continue
-    // As Docker names the container. In an update, a slot can have two tasks.
+    // Name the entry the way Docker names the container. The task ID is included because a slot can
+    // have two tasks during an update.
     const place = task.Slot ?? node?.Description?.Hostname ?? task.NodeID
     const name = `${context.service}.${place}.${task.ID.slice(0, 6)}`
     const address = addressOf(task, node, context)
@@ -43,18 +47,22 @@ function stateOf(task: Task, node: Node | undefined, filledSlots: ReadonlySet<nu
   const nodeState = node?.Status.State ?? 'down'
   if (isWanted(task)) return nodeState === 'ready' ? 'ready' : 'lost'
   if (nodeState !== 'down') return 'draining'
-  // Swarm gives up the tasks of a node that it does not hear. They may still run, so they stay until they are replaced.
+  // Swarm shuts down the tasks of a node that it can't reach. They may still be running, so keep them
+  // until they have been replaced.
   const isReplaced = task.Slot !== undefined && filledSlots.has(task.Slot)
   return task.DesiredState === 'shutdown' && !isReplaced ? 'lost' : undefined
 }
 
-/** @returns the address at which the balancer can reach the task, or a text that says why it cannot */
+/**
+ * Returns the address at which the load balancer can reach the task, or a message that says why the
+ * task is unreachable.
+ */
 function addressOf(task: Task, node: Node | undefined, context: TaskContext) {
   const { port, network: chosen, ownIps } = context
   const nodeIp = node && ipOf(node)
   const onNode = (port: number) =>
     nodeIp === undefined ? 'runs on a node without an address' : { host: nodeIp, port }
-  // The routing mesh's network is only for the mesh.
+  // Skip the ingress network, because it is reserved for Swarm's routing mesh.
   const networks = task.NetworksAttachments.filter(({ Network }) => Network.Spec.Ingress !== true).map(
     ({ Network, Addresses: [cidr = ''] }) => ({ name: Network.Spec.Name, ...subnetOf(cidr) }),
   )
@@ -68,11 +76,13 @@ function addressOf(task: Task, node: Node | undefined, context: TaskContext) {
       : `has no address on ${chosen} (its networks: ${listed})`
   }
 
-  // Each port is there for IPv4, and then for IPv6.
+  // Swarm lists each published port twice, first for IPv4 and then for IPv6.
   const published = task.Status.PortStatus.Ports.filter(({ Protocol }) => Protocol === 'tcp')
   const hostPort = published.find(({ TargetPort }) => TargetPort === port)
   if (hostPort !== undefined) return onNode(hostPort.PublishedPort)
-  // An overlay can have the same addresses as the LAN of the nodes. Then they tell nothing.
+  // Look for a network that the load balancer is on too. Skip a network that contains the node's own
+  // address, because an overlay can use the same subnet as the nodes' LAN, and then a match proves
+  // nothing.
   const shared = networks.find(({ has }) => ownIps.some(has) && !has(nodeIp ?? ''))
   if (shared !== undefined) return { host: shared.ip, port }
   const others = joinNames([...new Set(published.map(({ TargetPort }) => String(TargetPort)))].sort())
@@ -82,14 +92,17 @@ function addressOf(task: Task, node: Node | undefined, context: TaskContext) {
 }
 
 /**
- * Returns a Swarm node's IP address, and prefers its manager address. `Status.Addr` is only the source
- * address that the leader sees. For a manager, that can be 0.0.0.0 or 127.0.0.1.
+ * Returns a Swarm node's IP address. The manager address is preferred, because `Status.Addr` is only
+ * the source address that the leader sees, which for a manager can be 0.0.0.0 or 127.0.0.1.
  */
 function ipOf({ ManagerStatus, Status }: Node): string | undefined {
   return parseHostPort(ManagerStatus?.Addr ?? '', 0)?.host ?? Status.Addr
 }
 
-/** Reads an address such as `10.0.1.5/24`. */
+/**
+ * Parses an address in CIDR notation, such as `10.0.1.5/24`, into the IP address and a function that
+ * tests whether another address is in the same subnet. For invalid input, `ip` is empty.
+ */
 function subnetOf(cidr: string): { ip: string; has: (other: string) => boolean } {
   const [, ip = '', bits] = /^(.*)\/(\d+)$/.exec(cidr) ?? []
   const family = isIP(ip)

@@ -1,10 +1,13 @@
-/** Reads and sets the replicas of a service. */
+/** Reads and sets the replica count of a Swarm service. */
 import { StatusError } from '../../../base/outbound/index.ts'
 import type { Workload, WorkloadState } from '../workload.ts'
 import type { SwarmService } from './responses.ts'
 import type { Manager } from './manager.ts'
 
-/** The limit of tries to scale. Swarm refuses an update if the service has changed since it was read. */
+/**
+ * The maximum number of attempts to scale a service. Retries are needed because Swarm refuses an update
+ * if the service has changed since it was read.
+ */
 const TRIES_MAX = 3
 /**
  * Maps the update states that block scaling to their descriptions. Changing the replica count resets the
@@ -57,9 +60,9 @@ function stateOf({ Spec, UpdateStatus }: SwarmService): WorkloadState {
 }
 
 /**
- * Returns the `Spec` of a service as JSON, with only the replica count changed. Any other change would
- * restart the tasks. `JSON.parse` would round 64-bit numbers. So before parsing, each number is replaced
- * by its index in a list, and afterwards it is put back.
+ * Returns the `Spec` of a service as JSON, with only the replica count changed, because any other
+ * change would restart the tasks. `JSON.parse` would round 64-bit numbers, so each number is replaced
+ * with its index in a list before parsing, and restored afterward.
  */
 function specWith(replicas: number, service: string): string {
   const numbers = [String(replicas)]

@@ -1,4 +1,7 @@
-/** Turns the servers of members into the document of Traefik's HTTP provider. Pure. */
+/**
+ * Converts the servers of cluster members into the configuration document for Traefik's HTTP provider.
+ * This file does no I/O.
+ */
 import type { TraefikDocument } from '../../../cluster/api/index.ts'
 import { formatAddress } from '../../../base/tools/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
@@ -8,7 +11,7 @@ export type DrainOf = (server: WantedServer) => 'forced' | 'drained' | undefined
 
 /**
  * Chooses the servers of one pool that Traefik should use. Traefik has no drain state, so a draining
- * server is left out. These servers are used only if the pool has no better one:
+ * server is left out. The following servers are only used if the pool has nothing better:
  * - outdated servers
  * - servers that an operator has drained without force
  * - servers on a failed member
@@ -20,7 +23,8 @@ export function chooseServers(servers: readonly WantedServer[], drainOf: DrainOf
       server.state !== 'draining' &&
       server.weight > 0 &&
       server.agent !== 'gone' &&
-      // Only a balancer's operator can admit a container that its labels have put into a pool.
+      // Skip containers that joined a pool through their labels, because only the operator of a load
+      // balancer can admit those.
       server.isLabeled !== true &&
       drainOf(server) !== 'forced',
   )
@@ -29,14 +33,16 @@ export function chooseServers(servers: readonly WantedServer[], drainOf: DrainOf
   )
   const undrained = reached.filter(server => drainOf(server) === undefined)
   const current = undrained.filter(({ isOutdated }) => isOutdated !== true)
-  // Perhaps only the network between the agents has failed.
+  // Use the servers of failed members as a last resort, because it may only be the network between the
+  // agents that has failed.
   const failed = usable.filter(({ liveness }) => liveness === 'failed')
   return [current, undrained, reached].find(chosen => chosen.length > 0) ?? failed
 }
 
 /**
- * Builds the configuration for Traefik's HTTP provider. Traefik refuses a document with any unknown
- * field. It also rebuilds everything after each change, so pools and servers are sorted.
+ * Builds the configuration for Traefik's HTTP provider. Traefik refuses a document that has any unknown
+ * field. Pools and servers are sorted to keep the document stable, because Traefik rebuilds everything
+ * whenever it changes.
  * @param checks the path of the health check, by pool
  */
 export function toDocument(

@@ -7,10 +7,13 @@ import type { Serf } from '../../../gossip/serf/index.ts'
 import type { ServerList } from '../provider.ts'
 import { chooseServers, type DrainOf, toDocument } from './document.ts'
 
-/** The wait for the rest of the cluster, after this node has met its first other member. */
+/**
+ * How long to wait for the rest of the cluster to appear after this node sees the first other member.
+ */
 const SETTLE_MS = 2_000
 /**
- * The longest time that the first document waits for the other members to appear and to answer a ping.
+ * The maximum time for which the first document is held back, so that the other members can appear and
+ * respond to a ping.
  */
 const CLUSTER_MS_MAX = { withJoinList: 20_000, without: 5_000 }
 /** If Traefik has not polled for this long, stopping services no longer wait for it. */
@@ -31,8 +34,8 @@ export class TraefikFeed {
   readonly #startedAtMs: number
   #askedAtMs: number
   /**
-   * The addresses in the last document that Traefik has fetched. Undefined before the first fetch:
-   * Traefik may then still have any address from before the agent's restart.
+   * The addresses in the last document that Traefik fetched. Undefined before the first fetch, when
+   * Traefik may still have any address from before the agent restarted.
    */
   #fetched: ReadonlySet<string> | undefined
 
@@ -44,8 +47,10 @@ export class TraefikFeed {
 
   /**
    * Returns the current document for Traefik's HTTP provider.
-   * @param isForTraefik false if a person requests it. That does not count as a fetch by Traefik
-   * @throws ApiResponseError 503 while the cluster is not known. Traefik then keeps its last document
+   * @param isForTraefik false if a person is requesting the document, which doesn't count as a fetch by
+   *   Traefik
+   * @throws ApiResponseError 503 while the cluster isn't known yet. Traefik then keeps its last
+   *   document.
    */
   fetch(isForTraefik: boolean): TraefikDocument {
     if (isForTraefik) this.#askedAtMs = this.#deps.clock.nowMs()
@@ -59,7 +64,9 @@ export class TraefikFeed {
     return toDocument(pools, this.#deps.checks)
   }
 
-  /** True if Traefik may have the server, or gets it with its next document. */
+  /**
+   * Returns true if Traefik may currently be using the server, or will get it with the next document.
+   */
   isInUse(server: Address): boolean {
     if (this.#deps.clock.nowMs() - this.#askedAtMs > ABSENT_MS) return false
     const address = formatAddress(server)
@@ -67,8 +74,8 @@ export class TraefikFeed {
   }
 
   /**
-   * Returns the chosen servers of each pool, or undefined while the cluster is not known. A pool without a
-   * server is included, so that its routers answer 503.
+   * Returns the chosen servers of each pool, or undefined while the cluster isn't known yet. A pool
+   * without servers is included, so that its routers in Traefik respond with 503.
    */
   #pools(): Map<string, WantedServer[]> | undefined {
     const { serf, members, drainOf, checks } = this.#deps

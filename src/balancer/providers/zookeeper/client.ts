@@ -1,6 +1,6 @@
 /**
- * The ZooKeeper calls that Muster needs. It uses only calls that exist since version 3.4, and so no
- * persistent watches.
+ * Implements the ZooKeeper calls that Muster needs. It only uses calls that already exist in ZooKeeper
+ * 3.4, which rules out persistent watches.
  */
 import { type Deps, quoteLine } from '../../../base/tools/index.ts'
 import type { RemoteAddress } from '../../../base/outbound/index.ts'
@@ -31,13 +31,14 @@ const MODE = { persistent: 0, ephemeral: 1 }
 const OPEN_ACL = [1, 31, 'world', 'anyone']
 const OWNER_ACL = [2, 31, 'auth', '', 1, 'world', 'anyone']
 
-/** The session lacks a permission for one operation. The session itself is still usable. */
+/** Thrown if the session lacks the permission for an operation. The session itself is still usable. */
 export class NoAuthError extends Error {}
 
 interface OpenOptions {
   readonly timeoutMs: number
   /**
-   * Is called with the path of each watch that fires. If it is given, each read sets a one-time watch.
+   * Called with the path of each watch that fires. If this callback is set, every read sets a one-time
+   * watch.
    */
   readonly onEvent?: (path: string) => void
   /** Aborts only the attempt to connect, and not the session that results from it. */
@@ -53,7 +54,10 @@ export class Connector {
     this.#context = context
   }
 
-  /** Tries each address once. @throws the last error, which has a message for the operator */
+  /**
+   * Opens a session and logs in, trying each configured address at most once.
+   * @throws the error of the last attempt, which has a message for the operator
+   */
   async open({ timeoutMs, onEvent, signal }: OpenOptions): Promise<ZooKeeperClient> {
     const ensemble = await ensembleOf(this.#context)
     const { endpoints, tls, chroot } = ensemble
@@ -105,7 +109,8 @@ export class ZooKeeperClient {
 
   /**
    * Lists the children of a node.
-   * @returns undefined if the node does not exist. A watch then fires when the node is created
+   * @returns undefined if the node does not exist. In that case, a watch fires when the node is
+   *   created.
    */
   async children(path: string): Promise<string[] | undefined> {
     for (;;) {
@@ -115,7 +120,10 @@ export class ZooKeeperClient {
     }
   }
 
-  /** @returns undefined if the node does not exist */
+  /**
+   * Reads a node's data. `isOwn` is true if the node is an ephemeral node of this session.
+   * @returns undefined if the node does not exist
+   */
   data(path: string): Promise<{ data: Buffer; isOwn: boolean } | undefined> {
     return this.#read(OP.getData, path, body => ({
       data: body.bytes(),
@@ -128,7 +136,8 @@ export class ZooKeeperClient {
     let parent = ''
     for (const name of this.#whole(path).split('/').slice(1)) {
       const whole = `${parent}/${name}`
-      // A user without the right to create gets NoAuth, also for a node that exists.
+      // Check for the node first, because a user without the CREATE permission gets NoAuth even if the
+      // node already exists.
       if ((await this.#ask(OP.exists, [whole, false])) === CODE.noNode) {
         const code = await this.#ask(OP.create, [whole, '', ...this.#acl(), MODE.persistent])
         if (code !== CODE.nodeExists) this.#check(code, 'CREATE', parent || '/')
@@ -143,8 +152,8 @@ export class ZooKeeperClient {
   }
 
   /**
-   * Replaces another session's ephemeral node with one of this session. It deletes and creates in one
-   * transaction, so readers never see the node missing.
+   * Replaces another session's ephemeral node with a node that belongs to this session. The delete and
+   * the create run in one transaction, so readers never see the node missing.
    */
   async replaceEphemeral(path: string, data: string): Promise<void> {
     const step = (op: number, ...fields: JuteField[]) => [op, false, -1, this.#whole(path), ...fields]
@@ -207,8 +216,8 @@ export class ZooKeeperClient {
 }
 
 /**
- * Returns the result code of a `multi` transaction. If the transaction has failed, each step in the
- * reply has the type -1 and its own code.
+ * Returns the result code of a `multi` transaction. If the transaction failed, each step in the reply
+ * has the type -1, followed by that step's error code.
  */
 function codeOfMulti({ code, body }: ZooKeeperReply): number {
   if (code !== CODE.ok) return code

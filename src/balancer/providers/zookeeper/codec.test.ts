@@ -15,7 +15,10 @@ const field = fc.oneof(
   fc.string({ unit: fc.constantFrom('a', 'é', '😀') }),
   buffer,
 )
-/** Small numbers look like lengths, so this garbage gets further than random bytes. */
+/**
+ * Random frames with many small numbers. Small numbers look like lengths, so these frames get further
+ * into the parser than random bytes do.
+ */
 const garbage = fc.array(fc.oneof(fc.integer({ min: -2, max: 9 }), field)).map(encodeFrame)
 
 function readLike(reader: Reader, like: JuteField): JuteField {

@@ -1,4 +1,7 @@
-/** ZooKeeper's wire format, called Jute: numbers are big-endian, and each frame, text and list begins with its length. Pure. */
+/**
+ * Encodes and decodes Jute, ZooKeeper's wire format. Numbers are big-endian, and each frame, string and
+ * list is prefixed with its length. This file does no I/O.
+ */
 
 /**
  * The size limit of a frame. ZooKeeper's default limit is 1 MiB (`jute.maxbuffer`), but a list of
@@ -6,7 +9,7 @@
  */
 export const FRAME_BYTES_MAX = 4 * 2 ** 20
 
-/** The bytes are not ZooKeeper's protocol. */
+/** Thrown if the received bytes are not valid in ZooKeeper's protocol. */
 export class WireError extends Error {}
 
 /** A value in ZooKeeper's wire format. A number is encoded in 4 bytes, and a bigint in 8. */
@@ -26,14 +29,17 @@ function encodeField(field: JuteField): Buffer {
   return bytes
 }
 
-/** Cuts a stream into frames. It holds at most one frame and one chunk. */
+/** Splits a byte stream into frames. It buffers at most one frame and one chunk. */
 export class Frames {
   #chunks: Buffer[] = []
   #bytes = 0
   /** The number of buffered bytes that are needed to read the next length or the next whole frame. */
   #needed = 4
 
-  /** @returns the frames that are complete now. @throws WireError */
+  /**
+   * Adds a chunk of the stream, and returns the frames that are now complete.
+   * @throws WireError if a frame's length is negative or above `FRAME_BYTES_MAX`
+   */
   push(chunk: Buffer): Reader[] {
     this.#chunks.push(chunk)
     this.#bytes += chunk.length
@@ -74,7 +80,10 @@ export class Reader {
     return this.#take(1)[0] !== 0
   }
 
-  /** Reads a byte array with its length. The length -1 means Java's null, and is read as empty. */
+  /**
+   * Reads a length-prefixed byte array. A length of -1 stands for Java's null, and is read as an empty
+   * array.
+   */
   bytes(): Buffer {
     const length = this.int()
     return this.#take(length === -1 ? 0 : length)
@@ -90,7 +99,10 @@ export class Reader {
     return texts
   }
 
-  /** Reads a node's `Stat`. @returns the session that owns the node, or 0 */
+  /**
+   * Reads a node's `Stat` structure.
+   * @returns the ID of the session that owns the node, or 0 if the node isn't ephemeral
+   */
   owner(): bigint {
     return this.#take(68).readBigInt64BE(44)
   }

@@ -1,4 +1,4 @@
-/** The provider `zookeeper`: each child of a node is one server. */
+/** Implements the `zookeeper` provider, in which each child of a given node describes one server. */
 import { type Clock, deferred } from '../../../base/tools/index.ts'
 import { ENTRIES_MAX } from '../entries.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
@@ -9,11 +9,11 @@ import { Connector, NoAuthError, type ZooKeeperClient } from './client.ts'
 
 const SESSION_MS = 15_000
 /**
- * The interval at which the list is read again, even if no watch has fired. A change of permissions
- * fires no watch.
+ * The interval at which the list is read again even if no watch has fired, because a change of
+ * permissions doesn't fire a watch.
  */
 const REVIEW_MS = 15_000
-/** The number of nodes that are read at once. Each can have 1 MiB. */
+/** The number of nodes that are read concurrently. Each node can hold up to 1 MiB. */
 const BATCH_SIZE = 32
 
 export const startZooKeeperProvider: StartProvider<string> = (path, context, scope) =>
@@ -29,7 +29,8 @@ export function zooKeeperRegistry(path: string, context: PoolContext): Registry 
       const onEvent = (changed: string) => children.notice(changed)
       const client = await connector.open({ timeoutMs: SESSION_MS, onEvent, signal })
       const close = () => client.session.close()
-      client.session.onEnd(() => children.notice(path)) // the next read throws the reason
+      // Wake up, so that the next read throws the session's error.
+      client.session.onEnd(() => children.notice(path))
       signal.addEventListener('abort', close)
       try {
         while (!signal.aborted) {
@@ -52,8 +53,8 @@ class Children {
   readonly #path: string
   readonly #usesTls: boolean
   /**
-   * The cached read of each child, by path. The promise is stored as soon as the request is sent. So a
-   * watch event that comes right after the response can still invalidate it.
+   * The cached read of each child, by path. The promise is stored as soon as the request is sent, so
+   * that a watch event that arrives right after the response can still invalidate it.
    */
   #readings = new Map<string, Promise<ParsedEntry | undefined>>()
   #change = deferred()

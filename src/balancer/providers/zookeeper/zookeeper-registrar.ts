@@ -40,7 +40,7 @@ class ZooKeeperRegistrar implements Registrar {
       signal.throwIfAborted()
       await this.#write(this.#client, instances)
     } catch (failure) {
-      this.close() // the next session reads the password again, and takes the nodes over
+      this.close() // the next session rereads the password and takes over the nodes
       throw failure
     } finally {
       signal.removeEventListener('abort', abort)
@@ -67,8 +67,8 @@ class ZooKeeperRegistrar implements Registrar {
   }
 
   /**
-   * Returns an instance's JSON in Curator's format. Old versions of Curator refuse unknown fields. So
-   * `enabled`, `weight` and `tags` are written only if they differ from their defaults.
+   * Returns an instance's JSON in Curator's format. Old versions of Curator refuse unknown fields, so
+   * `enabled`, `weight` and `tags` are only written if they differ from their defaults.
    */
   #dataOf(id: string, { ip, port, weight, tags, isDraining }: Registered): string {
     return JSON.stringify({

@@ -16,7 +16,10 @@ import {
   withRest,
 } from './reading.ts'
 
-/** The labels of caddy-docker-proxy. `caddy_1` begins a second site. */
+/**
+ * Matches the labels of caddy-docker-proxy. A numbered prefix such as `caddy_1` defines an additional
+ * site.
+ */
 export const OF_CADDY = /^caddy(?:_\d+)?(?=\.|$)/i
 
 const HARMLESS: Harmless = [
@@ -28,13 +31,13 @@ const ADDRESS = /^(?:https?:\/\/)?([*\w.-]+)(?::(?:80|443))?$/
 const UPSTREAMS = /^\{\{ ?upstreams(?: http)?(?: (\d+))? ?\}\}$/
 
 /**
- * Reads the labels of caddy-docker-proxy. Supports only sites that proxy all their requests, such as
- * `caddy=example.org` with `caddy.reverse_proxy={{upstreams 8080}}`.
+ * Parses the labels of caddy-docker-proxy. Only sites that proxy all their requests are supported, such
+ * as `caddy=example.org` with `caddy.reverse_proxy={{upstreams 8080}}`.
  */
 export function readCaddy(container: ContainerFacts): ParsedLabels {
   const given = new Given(container.labels, 'caddy')
   const own = () => given.rest().filter(label => OF_CADDY.test(label))
-  // Caddy's own container has its global options in such labels.
+  // Labels that don't define a site are typically the global options on Caddy's own container.
   if (!own().some(label => OF_SITE.test(label)))
     return withRest(NOTHING, own(), [
       [OF_CADDY, 'has no effect without a site, such as caddy=example.org'],
@@ -50,7 +53,8 @@ export function readCaddy(container: ContainerFacts): ParsedLabels {
     if (addresses.length === 0) refuse(site, 'must be set to a domain such as www.example.org')
     else if (hosts.length < addresses.length)
       refuse(site, 'must contain domains such as www.example.org, without a path or a port')
-    // No other site may get these names. The first version of caddy-docker-proxy has them in `caddy.address`.
+    // Claim the domains of unsupported addresses without a pool, so that no other site gets their
+    // requests. The first version of caddy-docker-proxy lists its domains in `caddy.address`.
     const unserved = [...addresses, ...listOf(container.labels[`${site}.address`] ?? '')]
       .map(hostOf)
       .filter(name => ADDRESS.test(name) && !hosts.some(({ host }) => host === name))
@@ -65,7 +69,8 @@ export function readCaddy(container: ContainerFacts): ParsedLabels {
     const pool = port === undefined || isGuess || hosts.length === 0 ? undefined : poolNameFor(hosts)
     if (pool !== undefined && port !== undefined) servers.push({ pool, port, settings: {} })
     routes.push(...hosts.map(route => ({ ...route, pool })))
-    // Caddy itself gets a certificate for such a name, and redirects HTTP.
+    // Caddy would get a certificate for such an address and redirect HTTP to HTTPS, so warn that the
+    // label doesn't do that here.
     if (pool !== undefined && addresses.some(address => !/^http:|:80$/.test(address)))
       problems.push({
         label: site,

@@ -1,4 +1,6 @@
-/** Labels and variables as users of Muster, Traefik, nginx-proxy and Caddy write them. */
+/**
+ * Tests labels and environment variables as users of Muster, Traefik, nginx-proxy and Caddy write them.
+ */
 import { expect, test } from 'vitest'
 import { readContainer } from './read-container.ts'
 import type { ContainerFacts } from './reading.ts'
@@ -8,15 +10,18 @@ interface Case {
   readonly env?: Record<string, string>
   readonly image?: ContainerFacts['image']
   readonly isOnHostNetwork?: boolean
-  /** Default: true. */
+  /** Defaults to true. */
   readonly isExposedByDefault?: boolean
-  /** Default: only 80. */
+  /** Defaults to port 80 only. */
   readonly ports?: readonly number[]
-  /** `host/path > pool:port*weight`, in any order. `nobody`: no other site may get these requests. */
+  /**
+   * The expected routes as `host/path > pool:port*weight`, in any order. `> nobody` means that the
+   * route has no server, and that no other site may get its requests.
+   */
   readonly routes: readonly string[]
-  /** The labels that are named in warnings. */
+  /** The labels for which a warning is expected. */
   readonly named?: readonly string[]
-  /** Settings of the first pool. */
+  /** The expected settings of the first pool. */
   readonly settings?: object
 }
 
@@ -76,7 +81,7 @@ const cases: Readonly<Record<string, Case>> = {
     named: ['com.docker.compose.oneoff'],
   },
 
-  // The image
+  // Labels and environment variables inherited from the image
   'labels and variables that only the image has': {
     ...FROM_IMAGE,
     image: FROM_IMAGE,
@@ -104,7 +109,7 @@ const cases: Readonly<Record<string, Case>> = {
     named: ['traefik.http.routers.e.rule'],
   },
 
-  // The host's network
+  // Containers on the host network
   "no port is guessed on the host's network": {
     labels: { 'muster.host': 'a.org' },
     isOnHostNetwork: true,

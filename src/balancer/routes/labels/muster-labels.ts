@@ -16,7 +16,7 @@ import { LABEL_POOL_PREFIX } from '../route-group.ts'
 
 const LABELS = ['pool', 'port', 'weight', 'host', 'path'].map(name => `muster.${name}`)
 
-/** Reads the labels `muster.pool`, `.port`, `.weight`, `.host` and `.path`. */
+/** Parses the labels `muster.pool`, `muster.port`, `muster.weight`, `muster.host` and `muster.path`. */
 export function readMusterLabels(container: ContainerFacts): ParsedLabels {
   const given = new Given(container.labels, 'muster.')
   const path = given.take('muster.path')

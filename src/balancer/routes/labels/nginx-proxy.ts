@@ -12,11 +12,14 @@ import {
   withRest,
 } from './reading.ts'
 
-/** Matches the variables and labels of nginx-proxy, but not `VIRTUAL_ENV`, which belongs to Python. */
+/**
+ * Matches the environment variables and labels of nginx-proxy, but not `VIRTUAL_ENV`, which belongs to
+ * Python.
+ */
 export const OF_NGINX_PROXY = /^(?:VIRTUAL_(?!ENV)|com\.github\.nginx-proxy\.)/
 /**
- * More variables of nginx-proxy. Applications use these names, too. So they are read only if the
- * container also has a name that matches `OF_NGINX_PROXY`.
+ * Additional environment variables of nginx-proxy. Applications use these names too, so they are only
+ * read if the container also has a variable or label that matches `OF_NGINX_PROXY`.
  */
 const FURTHER_VARIABLES =
   /^(?:(?:LETSENCRYPT|ACME)_HOST|CERT_NAME|HTTPS_METHOD|SSL_POLICY|HSTS|NETWORK_ACCESS|SERVER_TOKENS|ENABLE_HTTP_ON_MISSING_CERT|EXTERNAL_HTTPS?_PORT)$/
@@ -35,8 +38,8 @@ const HARMLESS: Harmless = [
 ]
 
 /**
- * The unsupported variables that make Muster refuse a container, each with its message. Ignoring them
- * would change which requests arrive, or what the application receives.
+ * The unsupported environment variables that make Muster refuse a container, each with its message.
+ * Ignoring them would change which requests arrive, or what the application receives.
  */
 const REFUSED: Readonly<Record<string, string>> = {
   VIRTUAL_HOST_MULTIPORTS: 'is not supported; use VIRTUAL_HOST and VIRTUAL_PORT',
@@ -45,7 +48,10 @@ const REFUSED: Readonly<Record<string, string>> = {
     'is not supported, and ignoring it would open the application to requests from any address',
 }
 
-/** Reads the variables of nginx-proxy: `VIRTUAL_HOST`, `VIRTUAL_PORT`, `VIRTUAL_PATH` and `VIRTUAL_PROTO`. */
+/**
+ * Parses the environment variables of nginx-proxy: `VIRTUAL_HOST`, `VIRTUAL_PORT`, `VIRTUAL_PATH` and
+ * `VIRTUAL_PROTO`.
+ */
 export function readNginxProxy(container: ContainerFacts): ParsedLabels {
   const { env, labels, ports, isOnHostNetwork } = container
   const { VIRTUAL_PORT: portText, VIRTUAL_PROTO: protocol = 'http', VIRTUAL_PATH: prefix = '/' } = env
@@ -90,9 +96,9 @@ export function readNginxProxy(container: ContainerFacts): ParsedLabels {
   if (!portText && isOnHostNetwork) return refuse('VIRTUAL_PORT', whyPortIsNeeded(container))
   const port = portText ? toNumber(portText, 1, 65535) : ports.length === 1 ? ports[0] : 80
   if (port === undefined) return refuse('VIRTUAL_PORT', 'must be a port between 1 and 65535')
-  // nginx does not check the certificates of servers.
+  // Don't verify the server's certificate, because nginx doesn't either.
   const settings = protocol === 'https' ? { server_tls: { verify: 'none' } } : {}
-  // Other containers can have only one of these hosts, so each has its own pool.
+  // Give each domain its own pool, because another container may serve only one of these domains.
   const sites = routes.map(route => ({ ...route, pool: poolNameFor([route]) }))
   const servers = sites.map(({ pool }) => ({ pool, port, settings }))
   return withRest({ servers, routes: sites, problems }, rest, HARMLESS)

@@ -1,4 +1,7 @@
-/** Each label is understood or named, whichever others the container has. */
+/**
+ * Tests that every label either has an effect or is reported, regardless of the container's other
+ * labels.
+ */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { TEXT_CHARS_MAX } from '../labeled-container.ts'
@@ -11,7 +14,10 @@ const router = 'traefik.http.routers.shop'
 const service = 'traefik.http.services.shop.loadbalancer'
 const GARBAGE = '? ?'
 
-/** `site` asks for a host name. `more` has further labels with valid values. */
+/**
+ * The labels of each supported tool. `site` returns the labels that request a domain, and `more`
+ * contains additional labels with valid values.
+ */
 const TOOLS: Record<string, { site: (host: string) => Labels; more: Labels }> = {
   Muster: {
     site: host => ({ 'muster.host': host }),
@@ -81,7 +87,10 @@ function read(all: Labels) {
   return readContainer({ name: 'shop', labels: part(false), env: part(true), ports: [80] })
 }
 
-/** Some of the labels. A few of them have a misspelt name, or a value that makes no sense. */
+/**
+ * Generates a random subset of `labels`, in which a few labels have a misspelled name or a nonsensical
+ * value.
+ */
 function someOf(labels: Labels): fc.Arbitrary<Labels> {
   const spoil = ([name, value]: [string, string]) =>
     fc.oneof(

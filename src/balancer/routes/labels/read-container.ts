@@ -19,15 +19,18 @@ const ROUTES_MAX = 100
 const HOST_NAMES = 'must contain domains such as www.example.org or *.example.org'
 const FROM_IMAGE =
   'has no effect, because it comes from the image. Labels and environment variables count only if they are set on the container'
-/** The problem for a container of `docker compose run`. Compose gives it the labels of its service. */
+/**
+ * The problem that is reported for a container started by `docker compose run`. Compose gives such a
+ * container the labels of its service, but it must not get requests.
+ */
 const ONE_OFF = {
   label: 'com.docker.compose.oneoff',
   problem: 'marks a one-off job started by docker compose run, so the container gets no requests',
 }
 
 /**
- * The tools whose labels and variables Muster reads, in order of precedence. `hostLabel` is the label
- * that an error names if a host or a path is invalid.
+ * The tools whose labels and environment variables Muster reads, in order of precedence. `hostLabel` is
+ * the label under which an invalid domain or path is reported.
  */
 const KINDS = [
   { tool: 'Muster', names: /^muster\./i, hostLabel: 'muster.host', read: readMusterLabels },
@@ -36,18 +39,18 @@ const KINDS = [
   { tool: 'Caddy', names: OF_CADDY, hostLabel: 'caddy', read: readCaddy },
 ] as const
 /**
- * Matches labels that can restrict access to a site. They count even if they come from the image,
- * because ignoring them would leave a protected site open.
+ * Matches labels that can restrict access to a site. These labels apply even if they come from the
+ * image, because ignoring them would leave a protected site open.
  */
 const PROTECTS =
   /\.(?:middlewares|entrypoints|tls\.options|ssl_verify_client)$|^caddy[^.]*\.(?!reverse_proxy$)/i
 const SWITCHES_OFF = /^traefik\.enable=(?:0|f|false)$/i
 
 /**
- * Parses a container's labels and variables into servers and routes. If it has labels of several tools,
- * only the first tool in `KINDS` is used. Each label of these tools either takes effect, or is listed in
- * `problems`. Labels are untrusted input, so the result has only valid hosts, paths and settings. Labels
- * that come from the image cannot claim requests.
+ * Parses a container's labels and environment variables into servers and routes. If the container has
+ * labels for several tools, only the first tool in `KINDS` is used. Each label of these tools either
+ * takes effect or is listed in `problems`. Labels are untrusted input, so the result only contains
+ * valid domains, paths and settings. Labels that come from the image can't claim routes.
  */
 export function readContainer(container: ContainerFacts): ParsedLabels {
   const { labels, env, image } = container
@@ -57,7 +60,7 @@ export function readContainer(container: ContainerFacts): ParsedLabels {
   const isSwitch = (name: string) =>
     SWITCHES_OFF.test(`${name}=${labels[name]}`) || (hasOwnRule && name === 'traefik.enable')
   const ignored = inherited.filter(name => !PROTECTS.test(name) && !isSwitch(name))
-  if (names.includes('muster.agent')) return NOTHING // a service of an agent
+  if (names.includes('muster.agent')) return NOTHING // skip containers that a Muster agent runs itself
   const own = { ...container, labels: without(labels, ignored), env: without(env, ignored) }
   const kinds = KINDS.filter(kind => names.some(name => kind.names.test(name)))
   const readings = kinds.map(kind => ({ ...kind, reading: kind.read(own) }))
@@ -99,7 +102,9 @@ function atMost(problems: readonly LabelProblem[]): readonly LabelProblem[] {
   return [...sorted.slice(0, PROBLEMS_MAX), more]
 }
 
-/** Lists the labels and variables that one of `KINDS` reads. */
+/**
+ * Returns the names of the labels and environment variables that belong to one of the tools in `KINDS`.
+ */
 function asksOf({ labels, env }: Pick<ContainerFacts, 'labels' | 'env'>): string[] {
   const variables = Object.keys(env).filter(name => name.startsWith('VIRTUAL_') && env[name] !== '')
   return [...Object.keys(labels), ...variables].filter(isAsk)
@@ -110,16 +115,17 @@ function isAsk(name: string): boolean {
 }
 
 /**
- * Returns the routing labels or variables that come from the image. The engine does not report where a
- * label comes from. So a label counts as inherited if the image has it with the same value.
+ * Returns the names of the routing labels or environment variables that come from the image. Docker
+ * doesn't report where a label comes from, so a label counts as inherited if the image has the same
+ * label with the same value.
  */
 function sameAsks(own: ContainerFacts['labels'], ofImage: ContainerFacts['labels'] = {}): string[] {
   return Object.keys(own).filter(name => isAsk(name) && own[name] === ofImage[name])
 }
 
 /**
- * Checks routes and servers against the schema of `muster.yaml`. Removes the invalid ones, and adds a
- * problem for each.
+ * Validates routes and servers against the schema of the `balancer` settings. Invalid routes and
+ * servers are removed, and a problem is added for each.
  * @param label the label under which the new problems are reported
  */
 function valid(reading: ParsedLabels, label: string, earlier: readonly LabelProblem[]): ParsedLabels {
@@ -136,7 +142,8 @@ function valid(reading: ParsedLabels, label: string, earlier: readonly LabelProb
     const { host, path, except = [] } = route
     if (!isHost(host)) {
       problems.push({ label, problem: `${HOST_NAMES}, not ${host}`, isRefusal: true })
-      // No other site may get the requests for `a.org:9000`.
+      // For an invalid value such as `a.org:9000`, still block the domain `a.org`, so that no other
+      // site gets its requests.
       const name = hostOf(host)
       return isHost(name) && !reading.routes.some(other => other.host === name) ? [{ host: name }] : []
     }

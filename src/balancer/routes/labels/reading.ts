@@ -2,32 +2,38 @@ import { createHash } from 'node:crypto'
 import { isPoolName } from '../../../cluster/tags/tags.ts'
 import { LABEL_POOL_PREFIX, type Route, ruleKey } from '../route-group.ts'
 
-/** The input for readers of labels and variables. It stays the same until the container is removed. */
+/**
+ * The facts about a container that the label parsers need. They stay the same until the container is
+ * removed.
+ */
 export interface ContainerFacts {
   readonly name: string
   readonly labels: Readonly<Record<string, string>>
   readonly env: Readonly<Record<string, string>>
-  /** The container's exposed TCP ports, from its image or from `--expose`. The lowest is first. */
+  /** The container's exposed TCP ports, from its image or from `--expose`, in ascending order. */
   readonly ports: readonly number[]
   /**
    * True if the container uses the host's network. Its port is then never guessed, because a guessed
-   * port could belong to any program, even to the balancer.
+   * port could belong to any program on the host, even to the load balancer.
    */
   readonly isOnHostNetwork?: boolean
-  /** The setting `docker.exposed_by_default`: labels of Traefik count without `traefik.enable`. */
+  /**
+   * The value of `docker.exposed_by_default`. If true, Traefik's labels apply even without
+   * `traefik.enable`.
+   */
   readonly isExposedByDefault?: boolean
-  /** The labels and variables that the container has inherited from its image. */
+  /** The labels and environment variables of the container's image. */
   readonly image?: Pick<ContainerFacts, 'labels' | 'env'> | undefined
 }
 
-/** A port of the container that takes the requests of a pool. */
+/** A container port that serves the requests of a pool. */
 export interface LabeledServer {
   readonly pool: string
   /** The port in the container. */
   readonly port: number
-  /** 0 to 256. Undefined means 1. */
+  /** The load balancing weight, from 0 to 256. Defaults to 1. */
   readonly weight?: number | undefined
-  /** Settings of the pool, written as in `muster.yaml`. */
+  /** The pool's settings, in the same form as in the agent's configuration. */
   readonly settings: object
 }
 
@@ -40,7 +46,10 @@ export interface LabeledRoute extends Route {
   readonly pool?: string | undefined
 }
 
-/** A route with the facts by which Traefik chooses between routers. `pool` is undefined if the router is refused. */
+/**
+ * A route together with the facts that Traefik uses to choose between routers. `pool` is undefined if
+ * the router is refused.
+ */
 export interface RankedRoute extends LabeledRoute {
   readonly router: string
   readonly priority: number
@@ -49,7 +58,7 @@ export interface RankedRoute extends LabeledRoute {
   readonly isForHttps: boolean
 }
 
-/** A label or variable that has no effect, or not the intended effect. */
+/** A label or environment variable that has no effect, or not the intended effect. */
 export interface LabelProblem {
   readonly label: string
   readonly problem: string
@@ -57,14 +66,14 @@ export interface LabelProblem {
   readonly isRefusal?: boolean | undefined
 }
 
-/** All that the labels and variables of one container say. */
+/** The result of parsing one container's labels and environment variables. */
 export interface ParsedLabels {
   readonly servers: readonly LabeledServer[]
   readonly routes: readonly LabeledRoute[]
   readonly problems: readonly LabelProblem[]
   /** True if a label turns routing off for the container, such as `traefik.enable=false`. */
   readonly isOff?: boolean
-  /** The routes of Traefik's routers, also of refused ones. The highest priority is first. */
+  /** The routes of all Traefik routers, including refused routers, in descending order of priority. */
   readonly ranked?: readonly RankedRoute[] | undefined
 }
 
@@ -82,8 +91,9 @@ export const CERTIFICATES =
   'has no effect: certificates and redirects are configured on the load balancer (frontends.NAME.tls)'
 
 /**
- * Adds a problem for each label in `rest`, the labels that the reader has not understood. If such a
- * label is not in `harmless`, it might protect the site. The container then gets no requests.
+ * Adds a problem for each label in `rest`, which lists the labels that the parser didn't understand. If
+ * any of those labels is not in `harmless`, the container gets no requests, because the label might be
+ * there to protect the site.
  */
 export function withRest(
   reading: ParsedLabels,
@@ -115,8 +125,8 @@ export function refused(routes: readonly Route[], problems: readonly LabelProble
 }
 
 /**
- * Returns one text for each distinct problem, in the form `label, label: problem`. A long list of labels
- * is shortened, so that the problem still fits into a note.
+ * Returns one message for each distinct problem, in the form `label, label: problem`. A long list of
+ * labels is shortened, so that the message still fits into a note.
  */
 export function problemTexts(problems: readonly LabelProblem[]): string[] {
   const texts = [...new Set(problems.map(({ problem }) => problem))]
@@ -131,24 +141,25 @@ export function problemTexts(problems: readonly LabelProblem[]): string[] {
   })
 }
 
-/** Returns `a.org` for `https://a.org:9000/api`. */
+/** Returns the host part of an address or URL, such as `a.org` for `https://a.org:9000/api`. */
 export function hostOf(address: string): string {
   return address.replace(/^\w+:\/\//, '').replace(/[:/].*/s, '')
 }
 
 /**
- * A container's labels or variables, which a reader consumes one by one with `take`. Those that remain
- * at the end are unknown to the reader.
+ * A container's labels or environment variables, which a parser consumes one by one with `take`.
+ * Whatever remains at the end is unknown to the parser.
  */
 export class Given {
   readonly #rest = new Map<string, string>()
 
-  /** @param prefix only labels with this prefix are kept. Names are case-insensitive */
+  /** @param prefix only labels with this prefix are kept. Names are case-insensitive. */
   constructor(all: Readonly<Record<string, string>>, prefix: string) {
     for (const [given, value] of Object.entries(all)) {
       const name = given.toLowerCase()
       if (!name.startsWith(prefix)) continue
-      // No reader takes the second one, so it is named.
+      // If two labels differ only in case, store the second under a name that no parser consumes, so
+      // that it is reported as a problem.
       this.#rest.set(this.#rest.has(name) ? `${given} (a second time)` : name, value.trim())
     }
   }
@@ -159,7 +170,10 @@ export class Given {
     return value
   }
 
-  /** Consumes a label only if its value is understood. Otherwise it stays in `rest`, and is reported. */
+  /**
+   * Consumes a label only if its value is understood. Otherwise, the label stays in `rest` and is
+   * reported.
+   */
   takeIf(name: string, isUnderstood: (value: string) => boolean): string | undefined {
     const value = this.#rest.get(name)
     return value !== undefined && isUnderstood(value) ? this.take(name) : undefined
@@ -179,16 +193,18 @@ export class Given {
   }
 }
 
-/** Returns undefined if the text is not a whole number in this range. */
+/**
+ * Parses a decimal integer between `min` and `max`, inclusive. Returns undefined for any other string.
+ */
 export function toNumber(text: string, min: number, max: number): number | undefined {
   const number = /^\d{1,9}$/.test(text) ? Number(text) : -1
   return number >= min && number <= max ? number : undefined
 }
 
 /**
- * Derives a pool's name from its routes, such as `site_shop_example_org` or `site_shop__1f0c33a7`. So
- * containers share a pool only if they ask for the same routes. The name is short, because it must fit
- * into a member's tags.
+ * Derives a pool's name from its routes, such as `site_shop_example_org` or `site_shop__1f0c33a7`, so
+ * that containers only share a pool if they ask for the same routes. The name is short, because it must
+ * fit into a member's tags.
  * @param service the name of the service in Traefik's labels
  */
 export function poolNameFor(routes: readonly LabeledRoute[], service?: string): string {
@@ -201,7 +217,8 @@ export function poolNameFor(routes: readonly LabeledRoute[], service?: string): 
   const hash = createHash('sha256')
     .update(JSON.stringify([service, keys]))
     .digest('hex')
-  return `${LABEL_POOL_PREFIX}${word}__${hash.slice(0, 8)}` // no host name has two dots in a row
+  // `__` can't clash with a readable name, as no domain contains `..`.
+  return `${LABEL_POOL_PREFIX}${word}__${hash.slice(0, 8)}`
 }
 
 /** Returns the default port for a container whose labels name no port: its lowest exposed port. */
@@ -215,7 +232,7 @@ export function whyPortIsNeeded({ isOnHostNetwork }: ContainerFacts): string {
   return `is required, because ${reason}`
 }
 
-/** Splits a text at commas and spaces, and converts the items to lower case. */
+/** Splits a string at commas and whitespace, and converts the items to lower case. */
 export function listOf(text: string): string[] {
   return text
     .toLowerCase()

@@ -2,7 +2,10 @@ import { groupBy } from '../../../base/tools/index.ts'
 import { groupKey, RouteGroup, ROUTES_MAX } from '../route-group.ts'
 import type { ParsedLabels } from './reading.ts'
 
-/** Returns the routes that the containers of one host ask for. @param containers the oldest first */
+/**
+ * Returns the routes that the containers of one host ask for, grouped by pool.
+ * @param containers ordered oldest first
+ */
 export function routeGroupsOf(
   containers: readonly { name: string; reading: ParsedLabels }[],
 ): RouteGroup[] {
@@ -24,7 +27,8 @@ export function routeGroupsOf(
       }
       if (weight !== 1) (groups.get(groupKey(group)) ?? group).hasWeights = true
       if (groups.has(groupKey(group)) || routes.length > routesLeft) continue
-      if (!RouteGroup.safeParse(group).success) continue // balancers would refuse all routes of this host
+      // One invalid group would make load balancers refuse all of this host's routes.
+      if (!RouteGroup.safeParse(group).success) continue
       groups.set(groupKey(group), group)
       routesLeft -= routes.length
     }

@@ -1,4 +1,7 @@
-/** Where two rules of Traefik fit a request, the balancer chooses as Traefik does. */
+/**
+ * Tests that when two Traefik rules match a request, the load balancer chooses the same one as Traefik
+ * would.
+ */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { balancer } from '../../haproxy/config/schema.ts'
@@ -9,7 +12,7 @@ import { problemTexts } from './reading.ts'
 import { routeGroupsOf } from './route-groups.ts'
 import { withPriorities } from './traefik-priority.ts'
 
-/** The labels of one router for each container, without the beginning of their names. */
+/** The labels of each container's only router, without the prefix `traefik.http.routers.NAME.`. */
 type Routers = Record<string, Record<string, string>>
 
 const OWN = balancer.parse({})

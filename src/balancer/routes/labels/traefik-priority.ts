@@ -1,12 +1,15 @@
-/** Chooses between the routers of one host as Traefik does (docs/decisions/0045). Pure. */
+/**
+ * Chooses between the Traefik routers on one host by priority, as Traefik does (docs/decisions/0045).
+ * This file does no I/O.
+ */
 import { groupBy } from '../../../base/tools/index.ts'
 import { coversHost, coversPath, EXCEPTIONS_MAX, routeKey, ruleKey } from '../route-group.ts'
 import { printable } from './read-container.ts'
 import type { LabeledRoute, LabelProblem, RankedRoute, ParsedLabels } from './reading.ts'
 
 /**
- * Routers with a higher priority can split a route into parts. This is the maximum number of parts.
- * Further parts get no requests.
+ * The maximum number of parts into which routers with a higher priority can split a route. Any further
+ * parts get no requests.
  */
 const PARTS_MAX = 20
 
@@ -23,13 +26,14 @@ interface Container {
 
 /**
  * Narrows the routes of a host's containers, so that each request goes where Traefik would send it.
- * Traefik chooses by priority, but a balancer chooses the most specific host name, then the longest path.
- * For example, if the Traefik router for `/` has a higher priority than the one for `/api`, the route
- * `/api` gets no requests. The container's `reading.problems` then says why.
+ * Traefik chooses by priority, whereas the load balancer chooses the most specific domain, and then the
+ * longest path. For example, if the Traefik router for `/` has a higher priority than the router for
+ * `/api`, the route `/api` gets no requests. The container's `reading.problems` then says why.
  */
 export function withPriorities<T extends Container>(containers: readonly T[]): T[] {
   const all = containers.flatMap(({ name, reading, standstill }) =>
-    // A stopped container loses its priority. A refused router keeps it, so that its paths stay closed.
+    // The routers of a stopped container don't compete with other routers. A refused router always
+    // does, so that its paths stay blocked.
     (reading.ranked ?? [])
       .filter(({ pool }) => standstill === undefined || pool === undefined)
       .map((route): Rival => ({ ...route, container: name })),
@@ -68,7 +72,8 @@ function remainder(
     const rivals = rivalsFor(route.host).filter(rival => outranks(rival, own))
     const parts = [route]
     const kept: LabeledRoute[] = []
-    // The list grows meanwhile, because a part can hide a further rival.
+    // The loop appends to `parts` while iterating over it, because each new part can in turn hide
+    // another rival.
     for (const part of parts) {
       const rival = rivals.find(candidate => hides(part, candidate))
       if (rival === undefined) kept.push(part)
@@ -83,8 +88,8 @@ function remainder(
 }
 
 /**
- * Finds the Traefik router from which a route comes, or undefined if the route has no pool. If there are
- * several routers, prefers the router for HTTPS.
+ * Finds the Traefik router from which a route comes, or returns undefined if the route has no pool. If
+ * several routers match, the HTTPS router is preferred.
  */
 function rankOf(route: LabeledRoute, { ranked = [] }: ParsedLabels): RankedRoute | undefined {
   if (route.pool === undefined) return undefined
@@ -101,14 +106,14 @@ function outranks(rival: RankedRoute, own: RankedRoute): boolean {
   return competes && rival.priority > own.priority && rival.pool !== own.pool
 }
 
-/** True if `route` could take requests away from `rival` on a balancer. */
+/** Returns true if the load balancer could send requests to `route` that also match `rival`. */
 function hides(route: LabeledRoute, rival: LabeledRoute): boolean {
   const [path, other] = [route.path ?? '', rival.path ?? '']
   if (coversPath(other, path)) return !leavesOut(rival, path)
   return route.host !== rival.host && coversPath(path, other) && !leavesOut(route, other)
 }
 
-/** Returns the parts of `route` that do not fit `rival`. */
+/** Returns the parts of `route` that don't overlap with `rival`. */
 function without(route: LabeledRoute, rival: LabeledRoute): LabeledRoute[] {
   const [path, other] = [route.path ?? '', rival.path ?? '']
   const except = [...(route.except ?? []), other]

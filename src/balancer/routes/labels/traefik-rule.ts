@@ -4,11 +4,11 @@ import { coversPath, EXCEPTIONS_MAX } from '../route-group.ts'
 export interface RuleMatch {
   readonly host?: string
   readonly path?: string
-  /** Paths that the request must not have. */
+  /** The paths that the rule excludes. */
   readonly except?: readonly string[]
 }
 
-/** A Traefik rule is invalid, or has a condition that Muster's routes cannot express. */
+/** Thrown if a Traefik rule is invalid, or has a condition that Muster's routes can't express. */
 export class RuleError extends Error {}
 
 const TOKEN = /\s*(\|\||&&|[!(),]|`[^`]*`|"[^"]*"|[A-Za-z]+)\s*/y
@@ -21,9 +21,9 @@ const RULE_CHARS_MAX = 4096
 const ANY_BELOW = /^(?:\{[\w-]+:\.[+*]\}|\^?\.[+*])(?=\.|\\\.)/
 
 /**
- * Parses a rule of Traefik, such as ``Host(`a.org`) && PathPrefix(`/api`)``.
- * @returns the alternatives. A request matches the rule if it matches any of them
- * @throws RuleError
+ * Parses a Traefik rule, such as ``Host(`a.org`) && PathPrefix(`/api`)``.
+ * @returns the rule's alternatives. A request matches the rule if it matches any of them.
+ * @throws RuleError if the rule is invalid or unsupported
  */
 export function readRule(rule: string): RuleMatch[] {
   if (rule.length > RULE_CHARS_MAX) throw new RuleError('is too long')
@@ -33,7 +33,10 @@ export function readRule(rule: string): RuleMatch[] {
   return matches.map(withNeededExceptions)
 }
 
-/** Extracts the host names from a rule that `readRule` cannot parse. Skips names that `!` negates. */
+/**
+ * Extracts the domains from a rule that `readRule` can't parse. Domains that are negated with `!` are
+ * skipped.
+ */
 export function hostsIn(rule: string): string[] {
   const lists = rule
     .slice(0, RULE_CHARS_MAX)

@@ -46,7 +46,7 @@ const OF_VERSION_1 =
 
 /**
  * The Traefik labels that are safe to ignore. Muster refuses a container that has any other unknown
- * label below `traefik.http`. Traefik does the same: it ignores all routers of such a container.
+ * label under `traefik.http`. Traefik likewise ignores all routers of such a container.
  */
 const HARMLESS: Harmless = [
   [
@@ -54,7 +54,8 @@ const HARMLESS: Harmless = [
     CERTIFICATES,
   ],
   [/^traefik\.http\.routers\.[^.]+\.observability\./, 'has no effect'],
-  // A router that uses a middleware is judged by its type.
+  // Defining a middleware is harmless by itself. Each router that uses one is checked separately, based
+  // on the middleware's type.
   [/^traefik\.http\.middlewares\./, 'has no effect'],
   [
     /^traefik\.http\.services\.[^.]+\.loadbalancer\.(?:sticky|(?:passive)?healthcheck|responseforwarding|serverstransport|strategy)(?:\.|$)/,
@@ -65,7 +66,7 @@ const HARMLESS: Harmless = [
   [/^traefik\.(?!http\.)/, 'has no effect'],
 ]
 
-/** Muster cannot set up a Traefik router or service as the labels describe it. */
+/** Thrown if Muster can't set up a Traefik router or service as the labels describe it. */
 class LabelError extends Error {
   readonly label: string
   constructor(label: string, problem: string) {
@@ -75,10 +76,10 @@ class LabelError extends Error {
 }
 
 interface Router extends Pick<RankedRoute, 'router' | 'priority' | 'entryPoints' | 'isForHttps'> {
-  /** The `pool` of each route is the name of Traefik's service. */
+  /** The router's routes. At this stage, each route's `pool` holds the name of the Traefik service. */
   readonly routes: readonly LabeledRoute[]
   readonly onlyRedirects: boolean
-  /** True if the rule cannot be read. `routes` then has only its host names. */
+  /** True if the router's rule couldn't be parsed. `routes` then only contains the rule's domains. */
   readonly isUnread?: boolean
   /**
    * Set if the routes must not be used, because they could let requests through that Traefik would stop.
@@ -86,12 +87,12 @@ interface Router extends Pick<RankedRoute, 'router' | 'priority' | 'entryPoints'
   readonly refusal?: LabelProblem | undefined
 }
 
-/** Reads the labels of Traefik 2 and 3 for HTTP. */
+/** Parses the HTTP labels of Traefik 2 and 3. */
 export function readTraefik(container: ContainerFacts): ParsedLabels {
   const given = new Given(container.labels, 'traefik.')
   const enable = given.take('traefik.enable') ?? (container.isExposedByDefault ? 'true' : undefined)
   if (flagOf(enable) === false) return { ...NOTHING, isOff: true }
-  given.take('traefik.docker.network') // an agent on the host reaches the containers of all networks
+  given.take('traefik.docker.network') // not needed: the agent can reach containers on every network
   const old = given.rest().filter(label => OF_VERSION_1.test(label))
   if (old.length > 0 && given.rest('traefik.http.').length === 0) return readVersion1(old, given)
   const middlewares = middlewareTypes(given)
@@ -128,8 +129,8 @@ export function readTraefik(container: ContainerFacts): ParsedLabels {
 }
 
 /**
- * Refuses a container with labels of Traefik 1, and reads only its host names, to block them. Traefik 1
- * has other rules, and has had no fixes since 2021.
+ * Refuses a container that has Traefik 1 labels, and only extracts its domains so that they can be
+ * blocked. Traefik 1 isn't supported, because its rules are different and it has had no fixes since 2021.
  */
 function readVersion1(labels: readonly string[], given: Given): ParsedLabels {
   const problem =
@@ -150,7 +151,8 @@ function readVersion1(labels: readonly string[], given: Given): ParsedLabels {
 }
 
 /**
- * Parses a boolean as Go does: `1`, `t`, `true`, `0`, `f`, `false`. Returns undefined for other texts.
+ * Parses a boolean as Go does: `1`, `t`, `true`, `0`, `f` or `false`. Returns undefined for any other
+ * string.
  */
 function flagOf(text: string | undefined): boolean | undefined {
   if (/^(?:1|t|true)$/i.test(text ?? '')) return true
@@ -187,11 +189,13 @@ function routeGroupsOf(services: readonly LabeledServer[], routers: readonly Rou
 }
 
 /**
- * Returns the routes of a container that are safe to use. One refused router makes all routes unsafe:
- * requests for a refused route `/admin` would arrive through the route for the whole site.
+ * Returns the routes of a container that are safe to use. One refused router makes all routes unsafe,
+ * because requests for a refused route such as `/admin` would otherwise arrive through the route for
+ * the whole site.
  *
- * A refused router is harmless if accepted HTTPS routers serve all its routes, because then Traefik does
- * not protect these routes either. An HTTP router is not enough: it often only redirects to HTTPS.
+ * A refused router is harmless if accepted HTTPS routers serve all of its routes, because then Traefik
+ * doesn't protect those routes either. An HTTP router is not enough, because it often only redirects to
+ * HTTPS.
  */
 function allowedRoutes(routers: readonly Router[]): LabeledRoute[] {
   const allowed = routers.filter(({ refusal, isUnread }) => refusal === undefined && !isUnread)
@@ -200,14 +204,16 @@ function allowedRoutes(routers: readonly Router[]): LabeledRoute[] {
   const guarded = routers.filter(({ refusal }) => refusal !== undefined)
   const areHarmless = guarded.every(({ routes, isUnread }) => !isUnread && routes.every(isOpen))
   if (!areHarmless) return []
-  // Muster has the same routes for HTTP and HTTPS. If two routers ask for them, that for HTTPS counts.
+  // Muster uses the same routes for HTTP and HTTPS. If two routers ask for the same route, the HTTPS
+  // router wins.
   const all = [...open, ...allowed.flatMap(({ routes }) => routes)]
   return all.filter((route, at) => all.findIndex(other => routeKey(other) === routeKey(route)) === at)
 }
 
 /**
- * Returns the default name for a container's router and service: `SERVICE-PROJECT` with Compose, or else
- * the container's name. So all replicas of a Compose service share one pool.
+ * Returns the default name for a container's router and service. With Compose, this is
+ * `SERVICE-PROJECT`, so that all replicas of a Compose service share one pool. Otherwise, it is the
+ * container's name.
  */
 function automaticName({ name, labels }: ContainerFacts): string {
   const [service, project] = ['service', 'project'].map(key => labels[`com.docker.compose.${key}`])
@@ -216,8 +222,8 @@ function automaticName({ name, labels }: ContainerFacts): string {
 }
 
 /**
- * Reads the labels of one Traefik service. Consumes all of them before it throws, so that an error in
- * one label does not make the other labels look unknown.
+ * Parses the labels of one Traefik service. It consumes all of them before throwing, so that an error
+ * in one label doesn't make the other labels look unknown.
  */
 function readService(name: string, given: Given, container: ContainerFacts): LabeledServer {
   const prefix = `${SERVICES}${name}.loadbalancer.`
@@ -261,7 +267,8 @@ function stickyOf(prefix: string, given: Given): object | string | undefined {
     given.takeIf(label, text => flagOf(text) !== undefined),
   )
   const cookie = given.take(`${prefix}.cookie.name`)
-  // HAProxy's cookie always has the attribute HttpOnly.
+  // Accept `httponly=true` without doing anything, because HAProxy's cookie always has the HttpOnly
+  // attribute.
   given.takeIf(`${prefix}.cookie.httponly`, text => flagOf(text) === true)
   if (cookie !== undefined) return { cookie }
   return hasSettings || switches.some(flagOf) ? 'cookie' : undefined
@@ -303,10 +310,10 @@ function readRouter(name: string, given: Given, context: RouterContext): Router 
     entryPoints.length === 0 || entryPoints.some(entryPoint => HTTPS_ENTRY_POINT.test(entryPoint))
   const refusal = refusalOf(prefix, entryPoints, middlewares, given.take(`${prefix}tls.options`))
   const rule = given.take(`${prefix}rule`) ?? `Host(\`${context.automatic}\`)`
-  given.take(`${prefix}rulesyntax`) // both are understood
+  given.take(`${prefix}rulesyntax`) // the rule parser understands both the v2 and the v3 syntax
   const pool = serviceOf(prefix, given, context)
   const onlyRedirects = !isForHttps && middlewares.some(({ type }) => type === 'redirectscheme')
-  // As in Traefik, a router without a priority has the length of its rule.
+  // As in Traefik, a router's priority defaults to the length of its rule.
   const written = given.takeIf(`${prefix}priority`, text => /^[+-]?\d{1,19}$/.test(text))
   const priority = Number(written) || rule.length
   const facts = { router: name, priority, entryPoints, isForHttps, onlyRedirects, refusal }
@@ -352,8 +359,9 @@ function isUsualEntryPoint(name: string): boolean {
 }
 
 /**
- * Returns why a router is refused: it has an entry point, middleware or TLS option that Muster does not
- * support, and that could stop or change requests in Traefik.
+ * Returns the reason for refusing a router, or undefined if it is acceptable. A router is refused if it
+ * has an unsupported entry point, middleware or TLS option that could block or change requests in
+ * Traefik.
  */
 function refusalOf(
   prefix: string,
@@ -376,7 +384,8 @@ function refusalOf(
       entryPoint,
       ': this entry point might be restricted to certain clients. If the site is for everyone, use web or websecure',
     )
-  // Another container's definition must not count: mostly it is Traefik's own, and the site would end with that one.
+  // Only use middlewares that this container defines. Otherwise, the definition would usually come from
+  // Traefik's own container, and the site would stop working when that container is removed.
   if (middleware?.type === '')
     return refuse(
       'middlewares',
@@ -400,7 +409,8 @@ function middlewareTypes(given: Given): Map<string, string> {
   const types = new Map<string, string>()
   for (const label of given.rest(MIDDLEWARES)) {
     const [name = '', type = ''] = label.slice(MIDDLEWARES.length).split('.')
-    if (HARMLESS_MIDDLEWARE.test(types.get(name) ?? 'headers')) types.set(name, type) // of two types, the worse one counts
+    // If a middleware has two types, keep the one that isn't harmless.
+    if (HARMLESS_MIDDLEWARE.test(types.get(name) ?? 'headers')) types.set(name, type)
   }
   return types
 }

@@ -1,4 +1,7 @@
-/** One shared address on this host. This class observes the kernel, and carries out what the election wants. */
+/**
+ * Manages one virtual IP on this host: observes the kernel's network state, and applies the election's
+ * decisions.
+ */
 import { type Address, type Clock, hasProgram, type Log, messageOf } from '../../../base/tools/index.ts'
 import type { Keepalived } from './keepalived.ts'
 import * as network from './network.ts'
@@ -13,13 +16,18 @@ export interface AddressDeps {
   readonly clock: Clock
   readonly log: Log
   readonly keepalived: Keepalived
-  /** Asks for another pass. */
+  /** Requests another pass of the control loop. */
   readonly wake: () => void
-  /** Tells whether HAProxy is bound to this address and port. */
+  /** Returns true if HAProxy is bound to this address and port. */
   readonly isFrontend: (address: Address) => boolean
-  /** Makes HAProxy end each connection after its next response. Resolves false if it should be tried again. */
+  /**
+   * Makes HAProxy close each connection after its next response. Resolves to false if the call should
+   * be retried.
+   */
   readonly endKeepAlive: () => Promise<boolean>
-  /** Maps HAProxy's clients, as `ip:port`, to the age of their request in ms. */
+  /**
+   * Returns the age of each HAProxy client's request in milliseconds, keyed by the client's `ip:port`.
+   */
   readonly requestAges: () => Promise<ReadonlyMap<string, number>>
 }
 
@@ -28,7 +36,8 @@ const PROBE_EVERY_MS = 1_000
 const CHECK_EVERY_MS = 5_000
 const TABLE_CHECK_EVERY_MS = 1_000
 /**
- * With more connections than this, their ages are not read. HAProxy would need too long to list them.
+ * Above this number of connections, request ages are not read, because HAProxy would take too long to
+ * list them.
  */
 const AGES_CONNECTIONS_MAX = 2_000
 const TIME_WAIT_MS = 60_000
@@ -49,8 +58,8 @@ export class SharedAddress {
   readonly election: Election
   readonly watchdog = new Watchdog()
   /**
-   * The interface and source IP that were last found for this address. They are kept while the interface
-   * is down, because keepalived waits for it to come up again.
+   * The interface and source IP that were last found for this virtual IP. They are kept while the
+   * interface is down, because keepalived waits for it to come up again.
    */
   place: VipPlace | undefined
   routerId = 0
@@ -59,16 +68,19 @@ export class SharedAddress {
   readonly #running = new Map<Job, Promise<void>>()
   readonly #dueAtMs = new Map<Job, number>()
   #wanted: WantedVip | undefined
-  /** The interface that has the address, besides `lo`. */
+  /** The interface, other than `lo`, to which the virtual IP is currently assigned. */
   #foundOn: string | undefined
   #hasSource = false
   #wasActive: boolean
   #isOnLoopback = false
-  /** The response to the last ARP probe. */
+  /** The result of the last ARP probe. `mac` is undefined if no other machine responded. */
   #owner: { readonly mac: string | undefined } | undefined
   #counted: { readonly clients: readonly string[]; readonly atMs: number } | undefined
   #oldestSinceMs: number | undefined
-  /** The nft table that is loaded. It is `unknown` at first, because an earlier agent may have left one. */
+  /**
+   * The nftables forwarding table that is currently loaded. It starts as `unknown`, because a previous
+   * agent may have left a table behind.
+   */
   #table:
     | { readonly to: string; readonly via: string; readonly works: boolean }
     | 'unknown'
@@ -88,7 +100,10 @@ export class SharedAddress {
     return this.#foundOn !== undefined
   }
 
-  /** @param all the addresses of this host */
+  /**
+   * Returns the current state of the virtual IP on this host, as input for the election.
+   * @param all every IP address that is assigned to this host
+   */
   observe(all: readonly HostAddress[], nowMs: number): AddressFacts {
     const own = all.filter(({ ip }) => ip === this.ip)
     this.#foundOn = own.find(address => address.interface !== 'lo')?.interface
@@ -110,9 +125,9 @@ export class SharedAddress {
   }
 
   /**
-   * Carries out the election's decision. Slow jobs run in the background, and trigger a pass when they
-   * end.
-   * @param canWork false if programs or rights are missing
+   * Applies the election's decision. Slow jobs run in the background, and trigger another pass when
+   * they finish.
+   * @param canWork false if required programs or privileges are missing
    */
   apply(wanted: WantedVip, facts: AddressFacts, canWork: boolean, nowMs: number): void {
     const { ip, place, election } = this
@@ -135,8 +150,8 @@ export class SharedAddress {
   }
 
   /**
-   * Returns keepalived's VRRP instance for this address. Undefined until an interface is found and the
-   * first decision is applied.
+   * Returns keepalived's VRRP instance for this virtual IP. Returns undefined until an interface has
+   * been found and the first decision has been applied.
    */
   instance(): VrrpInstance | undefined {
     const { ip, place, routerId } = this
@@ -154,8 +169,9 @@ export class SharedAddress {
   }
 
   /**
-   * Resets the connections that are still open here after the address has moved away. After this
-   * balancer stops, nobody forwards their packets, and HAProxy would wait for them.
+   * Resets the connections that are still open on this host after the virtual IP has moved away. Once
+   * this load balancer stops, their packets are no longer forwarded, so HAProxy would otherwise wait
+   * for them.
    */
   async resetOldConnections(): Promise<void> {
     const { isActive, memory } = this.election
@@ -163,14 +179,17 @@ export class SharedAddress {
     if (hasSome && !isActive) await network.resetConnections(this.ip)
   }
 
-  /** Resolves when no work is left in the background. The address stays for the next agent. */
+  /**
+   * Waits for all background jobs to finish. The virtual IP stays on the host, so that the next agent
+   * can take it over.
+   */
   async detach(): Promise<void> {
     await Promise.all(this.#running.values())
   }
 
   /**
-   * Removes the address and its nft table from this host. Call it after keepalived has dropped the
-   * address's instance.
+   * Removes the virtual IP and its nftables table from this host. Call this only after keepalived has
+   * dropped the VRRP instance for the virtual IP.
    */
   async release(): Promise<void> {
     await this.detach()
@@ -182,12 +201,13 @@ export class SharedAddress {
     this.#counted = undefined
     this.#oldestSinceMs = undefined
     this.#mustEndKeepAlive = !this.election.isActive
-    // After a crash, old sockets would make clients hang instead of getting a reset.
+    // Clear the sockets of closed connections. After a crash, such sockets would make clients hang
+    // instead of receiving a reset.
     if (this.election.isActive && this.#obstacle !== 'no-ss')
       this.#start('forget', 0, async () => void (await network.forgetEndedConnections(this.ip)))
   }
 
-  /** Asks by ARP whether another machine has the address. */
+  /** Sends an ARP probe to find out whether another machine is using the virtual IP. */
   #probe(place: VipPlace): void {
     if (this.#hasAddress || !this.isPlaced) this.#owner = undefined
     else
@@ -198,7 +218,8 @@ export class SharedAddress {
 
   #keepOnLoopback(): void {
     const { ip } = this
-    // With other ARP settings, each balancer would answer for an address on `lo`.
+    // Keep the virtual IP on `lo` only if the ARP settings are correct. Otherwise every load balancer
+    // would respond to ARP requests for it.
     const isSafe = isIpv6(ip) || network.ensureArpSettings()
     if (isSafe !== this.#isOnLoopback)
       this.#start('loopback', 0, () =>
@@ -221,7 +242,7 @@ export class SharedAddress {
     const isSame = typeof table === 'object' && table.to === forwardTo.node && table.via === via
     if (!isSame) this.#dueAtMs.delete('table')
     this.#start('table', TABLE_CHECK_EVERY_MS, async () => {
-      // A firewall's `flush ruleset` deletes the table.
+      // Check that the table still exists, because a firewall's `flush ruleset` deletes it.
       if (isSame && table.works && (await network.hasTable(ip))) return
       const works = await this.#loadTable({ interface: place.interface, source: via })
       this.#table = { to: forwardTo.node, via, works }
@@ -268,6 +289,10 @@ export class SharedAddress {
     this.#counted = { clients: await network.listClients(this.ip), atMs }
   }
 
+  /**
+   * Makes HAProxy close keep-alive connections so that the drain finishes sooner, and tracks when the
+   * oldest open request started.
+   */
   #helpDrain(clients: readonly string[]): void {
     const { clock, endKeepAlive, requestAges } = this.#deps
     if (this.#mustEndKeepAlive)
@@ -286,8 +311,8 @@ export class SharedAddress {
   }
 
   /**
-   * Starts a job, unless it is still running or its pause is not over. The pause after a run is
-   * `pauseMs`. After a failure it is at least `CHECK_EVERY_MS`.
+   * Starts a background job, unless the job is already running or isn't due yet. A job becomes due
+   * `pauseMs` after its last run. If that run failed, the pause is at least `CHECK_EVERY_MS`.
    */
   #start(job: Job, pauseMs: number, work: () => Promise<void>): void {
     const { clock, log, wake } = this.#deps

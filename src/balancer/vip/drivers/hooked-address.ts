@@ -1,4 +1,7 @@
-/** One address that `failover.hook` moves: a provider's floating address, or the names in DNS. */
+/**
+ * Manages one address that `failover.hook` moves between load balancers: either a hosting provider's
+ * floating IP, or the DNS records of the domains.
+ */
 import { messageOf, stableIpv6s } from '../../../base/tools/index.ts'
 import type { Election } from '../election.ts'
 import { callHook } from '../hook.ts'
@@ -13,7 +16,7 @@ export interface HookedAddressDeps extends Omit<HookFailoverDeps, 'call'> {
   readonly node: { readonly name: string; readonly ip: string }
   readonly split: () => Split | undefined
   readonly settings: () => AddressSettings
-  /** Returns the host names of all pools. */
+  /** Returns the domains of all pools. */
   readonly domains: () => readonly string[]
 }
 
@@ -36,18 +39,25 @@ export class HookedAddress {
     this.#deps = deps
   }
 
-  /** @param all the addresses of this host */
+  /**
+   * Returns the current state of the address on this host, as input for the election.
+   * @param all every IP address that is assigned to this host
+   */
   observe(all: readonly HostAddress[], nowMs: number): AddressFacts {
     this.#addresses = all
     return this.failover.observe(this.#publicIps()[0], this.#deps.settings().failover.drain, nowMs)
   }
 
-  /** Carries out the election's decision. @param canWork false if programs or rights are missing */
+  /**
+   * Applies the election's decision.
+   * @param canWork false if required programs or privileges are missing
+   */
   apply(wanted: WantedVip, _: AddressFacts, canWork: boolean, nowMs: number): void {
     const { settings, domains, node, split } = this.#deps
     const { ip } = this
     if (canWork && ip !== DNS) this.#place(nowMs)
-    // If the hook was removed, the address goes with it.
+    // `command` is null if the hook was removed from the configuration, in which case this address is
+    // about to be removed too.
     const { hook: command, env } = settings().failover
     const input =
       canWork && command !== null
@@ -56,12 +66,14 @@ export class HookedAddress {
     this.failover.apply(wanted, split(), input, nowMs)
   }
 
-  /** Ends the work in the background. The address stays for the next agent. */
+  /**
+   * Stops the background work. The address stays on the host, so that the next agent can take it over.
+   */
   async detach(): Promise<void> {
     await Promise.all([this.failover.hook.stop(), this.#placing])
   }
 
-  /** Tells the hook, and removes the address from this host. */
+  /** Notifies the hook that the address is being released, and removes the address from this host. */
   async release(): Promise<void> {
     await this.failover.hook.release()
     await this.detach()
@@ -69,8 +81,9 @@ export class HookedAddress {
   }
 
   /**
-   * Keeps a floating address on `lo`, so that each balancer serves whatever the provider sends. The active one also
-   * has it on an interface, because some networks ask by ARP.
+   * Keeps a floating IP on `lo`, so that every load balancer serves the traffic that the provider sends
+   * to it. The active load balancer also assigns the floating IP to its external interface, because
+   * some networks locate it with ARP.
    */
   #place(nowMs: number): void {
     const { clock, log, settings } = this.#deps
@@ -89,7 +102,8 @@ export class HookedAddress {
       ...present.filter(name => !wanted.includes(name)).map(name => network.removeAddress(ip, name)),
     ]
     if (changes.length === 0) return
-    // An interface without a cable does not show its addresses.
+    // Pause between attempts, because an interface without a link doesn't list its addresses, so they
+    // would appear to be missing on every pass.
     this.#placeAtMs = nowMs + PLACE_PAUSE_MS
     this.#placing = Promise.all(changes)
       .then(
@@ -106,7 +120,8 @@ export class HookedAddress {
     const { node, settings } = this.#deps
     const { public_ips } = settings().failover
     if (public_ips.length === 0) return [node.ip]
-    // IPv6 may have come since the last deploy. Without it, a hook would delete a record that works.
+    // If `public_ips` has no IPv6 address, add a detected one, because the host may have gained IPv6
+    // since the last deploy. Otherwise the hook would delete a working DNS record.
     return public_ips.some(isIpv6)
       ? public_ips
       : [

@@ -1,4 +1,7 @@
-/** Runs keepalived under the supervisor. It outlives the agent, and the next agent adopts it. */
+/**
+ * Runs keepalived under the supervisor. keepalived keeps running when the agent exits, and the next
+ * agent adopts it.
+ */
 import { constants, existsSync, openSync, readFileSync, readlinkSync, rmSync, statSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { userInfo } from 'node:os'
@@ -28,14 +31,17 @@ export interface KeepalivedDeps {
   readonly supervisor: Supervisor
 }
 
-/** The state of keepalived that is saved for the next agent, which cannot get it from keepalived. */
+/**
+ * The state of keepalived that is saved for the next agent, because the next agent cannot query
+ * keepalived for it.
+ */
 export const keepalivedMemory = z.object({
   pid: z.int().optional(),
-  /** The text of the `keepalived.conf` that is active. */
+  /** The contents of the `keepalived.conf` that is currently in effect. */
   text: z.string(),
   /** Maps the name of each network interface to the kernel index that the running keepalived uses. */
   interfaces: z.record(z.string(), z.int()),
-  /** Maps the name of each instance to its state. */
+  /** The state of each VRRP instance, keyed by the instance's name. */
   instances: z.record(
     z.string(),
     z.object({ isArmed: z.boolean(), state: z.enum(['MASTER', 'BACKUP', 'FAULT']).optional() }),
@@ -44,8 +50,8 @@ export const keepalivedMemory = z.object({
 export type KeepalivedMemory = z.output<typeof keepalivedMemory>
 
 /**
- * The pauses before the supervisor restarts keepalived, in ms. During the pause, the agent writes a
- * backup's priority into the priority file.
+ * The supervisor's restart delays for keepalived, in milliseconds. The delay gives the agent time to
+ * write a standby's priority to the priority file before keepalived starts again.
  */
 const RESTART = { min: 200, max: 5_000, stable: 5_000, quarantine_after: 0 }
 const STATE_LINE = /^INSTANCE "(\w+)" (MASTER|BACKUP|FAULT) /
@@ -56,12 +62,12 @@ export class Keepalived {
   readonly #deps: KeepalivedDeps
   readonly #onChange: () => void
   readonly #priorities = new Map<string, number>()
-  /** The time of each instance's last change of state or of configuration. */
+  /** When each VRRP instance last changed its state or configuration, keyed by the instance's name. */
   readonly #changedAtMs = new Map<string, number>()
   readonly #instanceJson = new Map<string, string>()
   readonly #startedAtMs: number
   readonly #haproxyCheck: string | undefined
-  /** The HAProxy that `CHECK_FILE` names. */
+  /** The PID of the HAProxy process that the script in `CHECK_FILE` checks. */
   #checkedPid: number | undefined
   #fifo: Socket | undefined
   #isSupervised = false
@@ -81,21 +87,24 @@ export class Keepalived {
   }
 
   /**
-   * Adopts the keepalived of the previous agent, if it still runs. A keepalived that has ended is not
-   * restarted here, because its priorities are outdated.
+   * Adopts the keepalived process that the previous agent started, if it is still running. If
+   * keepalived has exited, it is not restarted here, because its priority files are outdated.
    */
   async adopt(): Promise<void> {
     if (this.memory.text === '' || !existsSync(this.#path('keepalived.conf'))) return this.stop()
     const isRunning = this.memory.pid !== undefined && isKeepalived(this.memory.pid)
     if (isRunning) await this.#start()
-    else await this.stop() // its priorities are outdated
+    else await this.stop()
   }
 
   status(): ServiceStatus | undefined {
     return this.#deps.supervisor.services().find(({ owner }) => owner === OWNER)
   }
 
-  /** Returns undefined unless keepalived runs with an instance for this address. */
+  /**
+   * Returns the state of the VRRP instance for a virtual IP. Returns undefined if keepalived isn't
+   * running or has no such instance.
+   */
   instanceOf(ip: string): AddressFacts['vrrp'] {
     const pid = this.#pid()
     const instance = this.memory.instances[nameOf(ip)]
@@ -104,7 +113,7 @@ export class Keepalived {
     return { state: instance.state, isArmed: instance.isArmed, sinceMs }
   }
 
-  /** Forgets the states of a keepalived that has ended. */
+  /** Records keepalived's current PID. If keepalived has exited, also clears the saved VRRP states. */
   followProcess(): void {
     const pid = this.#pid()
     if (pid === undefined && this.memory.pid !== undefined)
@@ -114,8 +123,8 @@ export class Keepalived {
   }
 
   /**
-   * Restarts keepalived if an interface was deleted and created again, which changes its index.
-   * keepalived would keep its old sockets, and could neither send nor receive.
+   * Restarts keepalived if an interface was deleted and recreated, which changes the interface's index.
+   * Without a restart, keepalived would keep using its old sockets, and could neither send nor receive.
    */
   followInterface(name: string, index: number): void {
     const known = this.memory.interfaces[name]
@@ -123,7 +132,10 @@ export class Keepalived {
     if (typeof known === 'number' && known !== index) this.kill()
   }
 
-  /** Writes the priority into its file, which keepalived reads at once. @throws the system's error */
+  /**
+   * Writes a virtual IP's priority to its priority file, which keepalived reads immediately.
+   * @throws if the file cannot be written
+   */
   setPriority(ip: string, priority: number): void {
     if (this.#priorities.get(ip) === priority) return
     writeNow(this.#path(`${nameOf(ip)}.priority`), priorityText(priority))
@@ -131,8 +143,10 @@ export class Keepalived {
   }
 
   /**
-   * Starts, reloads or stops keepalived. A reload moves no address.
-   * @throws if keepalived refuses the file. Then it goes on with the old one
+   * Starts, reloads or stops keepalived so that it runs the given VRRP instances. A reload doesn't move
+   * any virtual IP.
+   * @throws if keepalived rejects the new configuration, in which case it keeps running with the old
+   *   one
    */
   async configure(instances: readonly VrrpInstance[], intervalMs: number): Promise<void> {
     if (instances.length === 0) return this.#isSupervised ? await this.stop() : undefined
@@ -146,31 +160,32 @@ export class Keepalived {
     })
     const path = this.#path('keepalived.conf')
     if (text === this.memory.text && existsSync(path)) return
-    // keepalived ends at a file that it refuses, and leaves the address on the interface.
+    // Validate the file first, because keepalived exits on an invalid configuration and leaves the
+    // virtual IP on the interface.
     writeNow(`${path}.next`, text)
     await runProgram('keepalived', '--config-test', '--use-file', `${path}.next`)
     writeNow(path, text)
-    if (this.#isSupervised && !this.#reload()) return // it is starting, so the next pass tries again
+    if (this.#isSupervised && !this.#reload()) return // keepalived is still starting; retry on the next pass
     this.#noteActive(text, instances)
     if (!this.#isSupervised) await this.#start()
   }
 
-  /** True if a process of keepalived has been stopped by a signal or a debugger. */
+  /** Returns true if one of keepalived's processes was suspended by a signal or a debugger. */
   isFrozen(): boolean {
     const pid = this.#pid()
     return pid !== undefined && groupMembers(pid).some(({ state }) => state.toUpperCase() === 'T')
   }
 
-  /** Kills keepalived. The supervisor starts another one. */
+  /** Kills keepalived. The supervisor then restarts it. */
   kill(): void {
     const identity = identify(this.#pid() ?? 0)
     if (identity !== undefined) signalGroup(identity, 'SIGKILL')
   }
 
-  /** Ends keepalived. It gives up its addresses, and tells the other balancers. */
+  /** Stops keepalived, which releases its virtual IPs and notifies the other load balancers. */
   async stop(): Promise<void> {
     this.#isSupervised = false
-    await this.#deps.supervisor.setServices(OWNER, []) // finds the process of an earlier agent
+    await this.#deps.supervisor.setServices(OWNER, []) // also finds a process that a previous agent started
     await this.#deps.supervisor.stopServices({ owner: OWNER })
     Object.assign(this.memory, { text: '', instances: {}, pid: undefined })
     this.#instanceJson.clear()
@@ -184,8 +199,8 @@ export class Keepalived {
   }
 
   /**
-   * Finds the router ids that other keepalived processes in this network namespace use. Maps each id to
-   * its configuration file.
+   * Finds the VRRP router IDs that other keepalived processes in this network namespace use.
+   * @returns the path of the configuration file for each router ID
    */
   async foreignRouterIds(): Promise<Map<number, string>> {
     const ids = new Map<number, string>()
@@ -229,13 +244,14 @@ export class Keepalived {
 
   /**
    * Sends SIGHUP, so that keepalived reloads its configuration.
-   * @returns false if keepalived is still starting. The signal would then end it, or get lost
+   * @returns false if keepalived is still starting, because the signal would then terminate it or be
+   *   lost
    */
   #reload(): boolean {
     const identity = identify(this.#pid() ?? 0)
     const hasSpoken = Object.values(this.memory.instances).some(({ state }) => state !== undefined)
     const isOld = this.#deps.clock.wallMs() - (this.status()?.since ?? 0) > 2_000
-    if (identity === undefined) return true // the next process reads the new file
+    if (identity === undefined) return true // not running; keepalived reads the new file when it starts
     return (hasSpoken || isOld) && signalProcess(identity, 'SIGHUP')
   }
 
@@ -244,8 +260,11 @@ export class Keepalived {
     const [file, parent, child] = ['keepalived.conf', 'parent.pid', 'child.pid'].map(name =>
       this.#path(name),
     )
-    // After a crash, another process can have the pid in such a file. Then keepalived would not start.
-    // With `-R`, keepalived ends with its child. A reload during its own wait for a new child would start two.
+    // Delete the PID files first. After a crash, another process may have reused a PID in these files,
+    // and keepalived would then refuse to start.
+    //
+    // `-R` makes keepalived exit when its child process exits. Without it, a reload while keepalived is
+    // waiting to respawn the child would start two children.
     const script = 'rm -f "$2" "$3"; exec "$0" -n -l -G -P -R -f "$1" -p "$2" -r "$3"'
     const command = [
       '/bin/sh',
@@ -259,15 +278,15 @@ export class Keepalived {
     const spec = makeServiceSpec('keepalived', command, {
       stop: { signal: 'SIGTERM', timeout: 3_000, drain: 0, silent: 'proceed' },
       restart: RESTART,
-      keepWhenChanged: true, // a replacement would move the addresses
+      keepWhenChanged: true, // replacing the process would move the virtual IPs
     })
     await this.#deps.supervisor.setServices(OWNER, [spec])
     this.#isSupervised = true
   }
 
   /**
-   * Starts reading keepalived's state changes from a FIFO. The agent creates the FIFO, because
-   * keepalived would replace a FIFO of its own at each reload.
+   * Starts reading keepalived's state changes from a FIFO. The agent creates the FIFO, because if
+   * keepalived created it, keepalived would replace it on every reload.
    */
   async #readStates(): Promise<void> {
     if (this.#fifo !== undefined) return
@@ -298,15 +317,16 @@ export class Keepalived {
 
 /**
  * Returns the command with which keepalived runs a script.
- * @returns undefined if root does not own `sh`, as in a user namespace. keepalived would refuse to run it
+ * @returns undefined if root does not own `/bin/sh`, as in a user namespace, because keepalived would
+ *   refuse to run the command
  */
 function commandFor(script: string): string | undefined {
   return statSync('/bin/sh').uid === 0 ? `/bin/sh '${script}'` : undefined
 }
 
 /**
- * Returns the path of a process's configuration file, if the process is a keepalived that runs as root
- * in this network namespace. Otherwise the list is empty.
+ * Returns a one-element list with the path of a process's configuration file, if the process is
+ * keepalived and runs as root in this network namespace. Returns an empty list otherwise.
  */
 function fileOfKeepalived(pid: number): string[] {
   const read = (name: string) => orEmpty(() => readFileSync(`/proc/${pid}/${name}`, 'utf8'))

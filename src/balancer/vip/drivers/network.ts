@@ -1,4 +1,4 @@
-/** Reads and changes this host's network, with `ip`, `ss` and `nft`. */
+/** Reads and changes this host's network configuration, using `ip`, `ss` and `nft`. */
 import { createSocket } from 'node:dgram'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
@@ -10,12 +10,13 @@ import type { Probes } from '../split.ts'
 const NET_ADMIN = 1n << 12n
 const NET_RAW = 1n << 13n
 /**
- * The allowed values of two sysctls. With them, the kernel does not use an address on `lo` in ARP
- * replies or ARP requests.
+ * The acceptable values of two sysctls. These values stop the kernel from using an address on `lo` in
+ * ARP replies and ARP requests.
  */
 const ARP_SETTINGS = { arp_ignore: ['1', '2'], arp_announce: ['2'] } as const
 /**
- * The pauses between checks for an ARP reply. The kernel repeats an unanswered request after a second.
+ * The pauses between checks for an ARP reply. The kernel repeats an unanswered ARP request after one
+ * second.
  */
 const NEIGHBOUR_WAITS_MS = [100, 400, 700]
 const DISCARD_PORT = 9
@@ -25,11 +26,14 @@ export function hasNetworkRights(): boolean {
   return (BigInt(`0x${bits}`) & (NET_ADMIN | NET_RAW)) === (NET_ADMIN | NET_RAW)
 }
 
-/** Lists the addresses of the interfaces that are up and have a cable. @throws if no file descriptor is free */
+/**
+ * Lists the IP addresses of all interfaces that are up and have a link.
+ * @throws if the process has run out of file descriptors
+ */
 export function hostAddresses(): HostAddress[] {
   return Object.entries(networkInterfaces()).flatMap(([label, addresses = []]) =>
     addresses.map(({ address, cidr }) => ({
-      interface: label.replace(/:.*/, ''), // `eth0:1` is a label of `eth0`
+      interface: label.replace(/:.*/, ''), // turns an alias such as `eth0:1` into `eth0`
       ip: address,
       prefixLength: Number(cidr?.split('/')[1] ?? (isIpv6(address) ? 128 : 32)),
     })),
@@ -46,8 +50,8 @@ export async function indexOf(name: string): Promise<number | undefined> {
 }
 
 /**
- * Sets the sysctls of `ARP_SETTINGS`, which make it safe to have a shared IPv4 address on `lo`.
- * @returns false if they cannot be set, as in most containers
+ * Sets the sysctls in `ARP_SETTINGS`, which make it safe to assign an IPv4 virtual IP to `lo`.
+ * @returns false if the sysctls cannot be set, as in most containers
  */
 export function ensureArpSettings(): boolean {
   try {
@@ -63,8 +67,9 @@ export function ensureArpSettings(): boolean {
 }
 
 /**
- * Adds the address to an interface. On `lo`, it lets this host serve its open connections while another balancer
- * holds the address. The kernel does not pick it as the source of a new connection.
+ * Assigns an IP address to an interface, in such a way that the kernel doesn't choose it as the source
+ * of new connections. Assigning the virtual IP to `lo` lets this host keep serving its open connections
+ * while another load balancer is active.
  */
 export async function addAddress(ip: string, to: string): Promise<void> {
   const scope = to === 'lo' ? ['scope', 'host'] : []
@@ -72,7 +77,7 @@ export async function addAddress(ip: string, to: string): Promise<void> {
   await runProgram('ip', 'address', 'replace', hostPrefixOf(ip), 'dev', to, ...options)
 }
 
-/** A lost SYN is sent again after 1 s. */
+/** The timeout of a port probe. It allows for one lost SYN packet, which is retransmitted after 1 s. */
 const PROBE_MS = 1_500
 
 export const PROBES: Probes = {
@@ -80,14 +85,15 @@ export const PROBES: Probes = {
   isOpen: async (address, isHttp) => (await probePort(address, isHttp, PROBE_MS)) !== 'closed',
 }
 
-/** Does nothing if the interface lacks the address. */
+/** Removes an IP address from an interface. Does nothing if the interface doesn't have that address. */
 export async function removeAddress(ip: string, from: string): Promise<void> {
   await runProgram('ip', 'address', 'flush', 'dev', from, 'to', hostPrefixOf(ip))
 }
 
 /**
- * Asks by ARP, or by neighbour discovery, whether a machine has the address. A datagram makes the kernel ask.
- * @returns that machine's hardware address
+ * Finds out whether another machine is using an IP address. It sends a datagram to the address, which
+ * makes the kernel resolve it with ARP or IPv6 neighbor discovery.
+ * @returns the MAC address of that machine, or undefined if no machine responded
  */
 export async function findOwner(
   ip: string,
@@ -111,28 +117,31 @@ export async function findOwner(
 }
 
 /**
- * Lists the clients that are connected to an address, as `ip:port`. Leaves out the connections that have
- * finished (TIME-WAIT, FIN-WAIT-2).
+ * Lists the clients that are connected to an IP address, as `ip:port`. Connections that have finished
+ * (TIME-WAIT, FIN-WAIT-2) are omitted.
  */
 export async function listClients(ip: string): Promise<string[]> {
   const all = await listSockets(ip, 'connected')
   const open = all.filter(({ state }) => state !== 'TIME-WAIT' && state !== 'FIN-WAIT-2')
-  // This host's own clients use `lo`, so they do not depend on the active balancer.
+  // Skip clients on this host. They connect through `lo`, so they don't depend on the active load
+  // balancer.
   return open.map(({ client }) => client).filter(client => !client.startsWith(`${ip}:`))
 }
 
 /**
- * Returns the ports on which a socket is bound to this very address, not to the wildcard address. Such a
- * socket would receive the packets that must be forwarded to the former active balancer.
+ * Lists the ports on which a socket listens on this specific IP address, rather than on the wildcard
+ * address. Such a socket would receive the packets that must be forwarded to the previously active load
+ * balancer.
  */
 export async function boundPorts(ip: string): Promise<number[]> {
   return (await listSockets(ip, 'listening')).map(({ port }) => port)
 }
 
 /**
- * Deletes the address's sockets in TIME_WAIT. A client may have reused its port for a new connection to
- * another balancer. The old socket would catch the packets of that connection.
- * @returns false if the kernel cannot delete sockets
+ * Destroys the TIME_WAIT sockets of an IP address. A client may have reused its port for a new
+ * connection to another load balancer, and the old socket would intercept the packets of that
+ * connection.
+ * @returns false if the kernel cannot destroy sockets
  */
 export async function forgetEndedConnections(ip: string): Promise<boolean> {
   const list = async () =>
@@ -143,32 +152,33 @@ export async function forgetEndedConnections(ip: string): Promise<boolean> {
   const countLeft = async () => (await list()).filter(({ client }) => before.has(client)).length
   const left = await countLeft()
   if (left === 0) return true
-  await destroySockets(ip, 'time-wait') // `ss` misses sockets while others come and go
+  await destroySockets(ip, 'time-wait') // retry, because `ss` can miss sockets while others open and close
   return left < before.size || (await countLeft()) === 0
 }
 
 /**
- * Resets all remaining connections to the address. Otherwise a client that only reads would wait for
- * ever.
+ * Resets all remaining connections to an IP address. Without a reset, a client that only reads would
+ * wait forever.
  */
 export function resetConnections(ip: string): Promise<void> {
   return destroySockets(ip, 'connected')
 }
 
 /**
- * Removes an address and its nft table from this host. Failures are ignored, because `ip`, `ss` or `nft`
- * may not be installed.
+ * Removes a virtual IP and its nftables table from this host. Failures are ignored, because `ip`, `ss`
+ * or `nft` may not be installed.
  */
 export async function releaseAddress(ip: string): Promise<void> {
   await resetConnections(ip)
-  // The address goes first. With it and without the table, this host would reset the connections of the former active balancer.
+  // Remove the virtual IP before the table. If this host had the virtual IP but no table, it would
+  // reset the connections that belong to the previously active load balancer.
   await succeeds(runProgram('ip', 'address', 'flush', 'to', hostPrefixOf(ip)))
   await succeeds(setTable(ip, undefined))
 }
 
 /**
- * Replaces the address's nft table atomically.
- * @param via where the table forwards packets to. Undefined deletes the table
+ * Atomically replaces the nftables forwarding table of a virtual IP.
+ * @param via where the table forwards packets to. If it is undefined, the table is deleted
  */
 export async function setTable(ip: string, via: VipPlace | undefined): Promise<void> {
   await runProgram('nft', via === undefined ? noTableText(ip) : tableText(ip, via))
@@ -178,7 +188,10 @@ export function hasTable(ip: string): Promise<boolean> {
   return succeeds(runProgram('nft', `list chain ${tableOf(ip)} first`))
 }
 
-/** Checks whether the kernel would accept the address's nft table. Changes nothing. */
+/**
+ * Returns true if the kernel would accept the nftables forwarding table of a virtual IP. The table is
+ * not loaded.
+ */
 export function canLoadTable(ip: string, via: VipPlace): Promise<boolean> {
   return succeeds(runProgram('nft', '--check', tableText(ip, via)))
 }
@@ -188,8 +201,8 @@ async function destroySockets(ip: string, state: string): Promise<void> {
 }
 
 /**
- * Lists the TCP sockets of an address with `ss`. Clients are returned in HAProxy's form:
- * `[::ffff:10.0.0.9]:80`, from a socket on `::`, becomes `10.0.0.9:80`.
+ * Lists the TCP sockets of an IP address, using `ss`. Client addresses are converted to HAProxy's
+ * format. For example, a socket on `::` reports `[::ffff:10.0.0.9]:80`, which becomes `10.0.0.9:80`.
  */
 async function listSockets(ip: string, states: 'connected' | 'listening') {
   const filter = states === 'listening' ? ['-l'] : ['state', states]
@@ -202,6 +215,10 @@ async function listSockets(ip: string, states: 'connected' | 'listening') {
   })
 }
 
+/**
+ * Removes the brackets, the zone and the `::ffff:` prefix from a client's `ip:port`, so that addresses
+ * from `ss` and HAProxy can be compared.
+ */
 export function plainClient(text: string): string {
   return text.replaceAll(/[[\]]|%[^:]*/g, '').replace(/^::ffff:(?=\d+\.)/, '')
 }

@@ -1,12 +1,15 @@
-/** Asks the other balancers for their reports. Each is asked again as soon as it has answered. */
+/**
+ * Long-polls the other load balancers for their reports. As soon as a load balancer responds, the next
+ * request is sent.
+ */
 import { type Clock, messageOf, sleep } from '../../../base/tools/index.ts'
 import { type OtherBalancers, SILENT_AFTER_MS } from '../other-balancers.ts'
 import { OTHERS_MAX, type Report, report } from '../report.ts'
 import type { AddressProblem } from '../status.ts'
 
 /**
- * Asks another balancer for its report, authenticated with the balancer key. This is a long poll: the
- * response comes when the report's version differs from `since`, or after `REPORT_WAIT_MS`.
+ * Requests another load balancer's report, authenticating with the balancer key. This is a long poll:
+ * the response arrives when the report's version differs from `since`, or after `REPORT_WAIT_MS`.
  * @throws if there is no response within about a second
  */
 export type AskForReport = (
@@ -15,13 +18,16 @@ export type AskForReport = (
   signal: AbortSignal,
 ) => Promise<unknown>
 
-/** The next request waits for its end. */
+/**
+ * Handles a received report. The poller waits for the returned promise before it sends the next request
+ * to that load balancer.
+ */
 type OnReport = (report: Report, isNew: boolean, signal: AbortSignal) => Promise<void>
 
 export const REPORT_WAIT_MS = 250
 const RETRY_MS = 250
 /**
- * The pause before the next request to a balancer that is unknown or not alive. It is long, so that a
+ * The pause before retrying a load balancer that is unknown or not alive. The pause is long so that a
  * member without the balancer key cannot keep this agent busy.
  */
 const UNTRUSTED_RETRY_MS = 1_000
@@ -49,7 +55,7 @@ export class ReportPoller {
     this.#onReport = onReport
   }
 
-  /** Starts polling new balancers, and retries the balancers whose last request has failed. */
+  /** Starts polling new load balancers, and retries the load balancers whose last request failed. */
   refresh(): void {
     const nowMs = this.#clock.nowMs()
     const { members } = this.#others
@@ -89,13 +95,15 @@ export class ReportPoller {
         signal.throwIfAborted()
         if (!response.success)
           throw new Error('its response could not be parsed; it may be running a different version')
-        // A member could pass the connection on to a real balancer.
+        // Check the name, because a member could impersonate a load balancer by relaying the connection
+        // to a real one.
         if (response.data.node !== node) throw new Error('a different load balancer answered')
         const isNew = this.#others.takeReport(response.data, this.#clock.nowMs())
         this.#failures.delete(node)
         await this.#onReport(response.data, isNew, signal)
         since = response.data.version
-        await sleep(this.#clock, 5, signal) // a limit for a balancer that always answers at once
+        // Limits the request rate if a load balancer always responds immediately.
+        await sleep(this.#clock, 5, signal)
       }
     } catch (failure) {
       const atMs = this.#clock.nowMs()

@@ -1,6 +1,6 @@
 /**
- * The control loop for all shared addresses of this balancer. Each event and a timer trigger a pass. A
- * pass observes the host, lets `LocalBalancer` decide, and applies the decision.
+ * The control loop for all of this load balancer's virtual IPs. A pass runs on every event and on a
+ * timer. Each pass observes the host, lets `LocalBalancer` decide, and applies the decision.
  */
 import { join } from 'node:path'
 import * as z from 'zod'
@@ -47,15 +47,21 @@ import {
 } from '../status.ts'
 import type { AddressFacts } from '../view.ts'
 
-/** Lists the other balancers of the cluster, and exchanges messages with them. */
+/** Lists the cluster's other load balancers, and exchanges messages with them. */
 export interface BalancerCluster {
   balancers(): BalancerMembers
-  /** True if this node wants to join a cluster, and has found no member yet. */
+  /** True if this node is configured to join a cluster, but hasn't found another member yet. */
   isJoining(): boolean
   readonly ask: AskForReport
-  /** Sends this balancer's report to another one, which calls `takeReport`. Never rejects. */
+  /**
+   * Pushes this load balancer's report to another load balancer, which passes it to `takeReport`. Never
+   * rejects.
+   */
   tell(node: string, report: Report, signal: AbortSignal): Promise<unknown>
-  /** Tells other balancers by gossip that this one is active. They call `takeGossipClaim`. */
+  /**
+   * Announces through gossip that this load balancer is active. The other load balancers pass the claim
+   * to `takeGossipClaim`.
+   */
   gossip(claim: GossipClaim): void
 }
 
@@ -65,13 +71,13 @@ export interface SharingDeps
     Pick<AddressDeps, 'isFrontend' | 'endKeepAlive' | 'requestAges'>,
     Pick<HookedAddressDeps, 'node' | 'settings' | 'domains'>,
     Pick<SplitDeps, 'hosts' | 'pools' | 'ports'> {
-  /** A directory in `run_dir`. */
+  /** The directory inside `run_dir` that holds keepalived's files and the saved state. */
   readonly directory: string
   readonly cluster: BalancerCluster
   readonly health: () => HealthFacts
-  /** Returns the balancers from which this balancer's HAProxy is still receiving stick tables. */
+  /** Returns the load balancers from which this host's HAProxy is still receiving stick tables. */
   readonly learningFrom: () => readonly string[]
-  /** Says why a service does not run. */
+  /** Describes why a service isn't running. */
   readonly explain: (status: ServiceStatus) => string | undefined
 }
 
@@ -87,14 +93,17 @@ const PASS_EVERY_MS = 250
 const HOST_CHECK_EVERY_MS = 1_000
 const FOREIGN_CHECK_EVERY_MS = 10_000
 const FAILURE_SHOWN_MS = 60_000
-/** A balancer that stops gives the hook of its successor this long. */
+/** The extra time that a stopping load balancer allows for its successor's hook to run. */
 const HOOK_MS = 30_000
-/** An operator waits this long for the hook. Another agent may have passed his request on, and gives up after 9 s. */
+/**
+ * How long an operator's move request waits for this host's hook. It must be under 9 s, because the
+ * request may have been forwarded by another agent, which times out after 9 s.
+ */
 const OWN_HOOK_MS = 8_000
 
 /**
- * Cleans up a host that is no longer a balancer: stops keepalived, and removes the shared addresses and
- * their nft tables. Does nothing on a host that has shared no address.
+ * Cleans up a host that is no longer a load balancer: stops keepalived, and removes the virtual IPs and
+ * their nftables tables. Does nothing if the host has no virtual IPs in its saved state.
  */
 export async function releaseLeftovers(directory: string, deps: KeepalivedDeps): Promise<void> {
   const former = await readSaved(directory)
@@ -132,8 +141,8 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   #foreign = { atMs: -Infinity, ids: new Map<number, string>() }
 
   /**
-   * Starts the loop, and adopts the keepalived and the addresses of the previous agent. A failure does
-   * not end the agent: `problems` reports it.
+   * Starts the control loop, and adopts the previous agent's keepalived process and virtual IPs. A
+   * failure doesn't stop the agent, but is reported by `problems`.
    */
   static async start(deps: SharingDeps): Promise<Sharing> {
     const found = await readSaved(deps.directory)
@@ -149,7 +158,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   private constructor(deps: SharingDeps, former: z.output<typeof saved> | undefined) {
     const { clock, log, node } = deps
     this.#deps = deps
-    this.#version = Math.floor(clock.wallMs()) // so that it differs from the previous agent's
+    this.#version = Math.floor(clock.wallMs()) // differs from the previous agent's version
     this.#moves = new Listeners('moves', log)
     this.#arrivals = new Listeners('arrivals', log)
     this.#passes = new Listeners('addresses', log)
@@ -163,7 +172,8 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     })
     this.#detector = new SplitDetector(others, { ...deps, probes: PROBES, wake: this.wake })
     this.#portChecks = new PortChecks(others, { ...deps, probes: PROBES })
-    // A restarted container has its old files, but a new network.
+    // Check that the virtual IP is still assigned, because a restarted container keeps its files but
+    // gets a new network.
     const isStillHere = (ip: string) => ip === DNS || hostAddresses().some(address => address.ip === ip)
     for (const { ip, routerId, memory } of former?.addresses ?? []) {
       const election = this.#balancer.add(ip, isStillHere(ip) ? memory : undefined, clock.nowMs())
@@ -173,7 +183,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     this.#stopReports = deps.supervisor.onChange(({ owner }) => owner === OWNER && this.wake())
   }
 
-  /** Makes a pass now. Call it when the settings or the health have changed. */
+  /** Runs a pass immediately. Call this when the settings or the load balancer's health change. */
   readonly wake = (): void => {
     if (this.#state === 'adopting' || this.#state === 'ended') return
     this.#timer?.cancel()
@@ -187,7 +197,10 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     this.#passes.notify()
   }
 
-  /** Calls the listener after each pass. @returns a function that removes the listener */
+  /**
+   * Calls the listener after each pass.
+   * @returns a function that removes the listener
+   */
   onPass(listener: () => void): () => void {
     return this.#passes.add(listener)
   }
@@ -200,7 +213,10 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     return this.#arrivals.add(listener)
   }
 
-  /** Takes a report that has come unasked. It is ignored while its balancer answers, because it could be the older one. */
+  /**
+   * Accepts a report that another load balancer pushed to this one. The report is ignored while polling
+   * that load balancer works, because it could be older than the polled report.
+   */
   takeReport(given: unknown): void {
     const [{ others }, nowMs] = [this.#balancer, this.#deps.clock.nowMs()]
     const { data } = report.safeParse(given)
@@ -210,8 +226,8 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   }
 
   /**
-   * Returns this balancer's report for another balancer's long poll. Waits until the version differs
-   * from `since`, but at most `REPORT_WAIT_MS`.
+   * Returns this load balancer's report in response to a long poll. Waits until the report's version
+   * differs from `since`, but no longer than `REPORT_WAIT_MS`.
    */
   async report(since: number | undefined): Promise<Report> {
     await this.#waitUntil(() => this.#version !== since, REPORT_WAIT_MS)
@@ -219,8 +235,8 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   }
 
   /**
-   * Records another balancer's claim that it is active for these addresses. The claim came by gossip, so
-   * any member could have forged it.
+   * Records another load balancer's claim that it is active for the given virtual IPs. The claim
+   * arrived through gossip, so any member could have forged it.
    */
   takeGossipClaim(node: string, ips: readonly string[]): void {
     this.#balancer.others.takeGossipClaim(node, ips, this.#deps.clock.nowMs())
@@ -235,7 +251,8 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     const nowMs = this.#deps.clock.nowMs()
     return [
       ...this.#ofKeepalived().flatMap(address => this.#problemsOf(address, nowMs)),
-      // Both sides of a split serve, so two active balancers do no harm here.
+      // With a hook, both sides of a network partition keep serving, so two active load balancers
+      // aren't a problem.
       ...this.#ofHook()
         .flatMap(({ election }) => this.#balancer.problemsOf(election, [], nowMs))
         .filter(({ code }) => code !== 'vip-two-active'),
@@ -277,9 +294,10 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   }
 
   /**
-   * Hands all addresses over to other balancers, if there are any. From now on, this balancer takes an
-   * address only if no other balancer can.
-   * @param graceOver when this signal aborts, any successor is accepted, even one that lacks servers
+   * Moves all virtual IPs to other load balancers, if there are any. From then on, this load balancer
+   * takes over a virtual IP only if no other load balancer can.
+   * @param graceOver once this signal aborts, any successor is accepted, even one that is missing
+   *   servers
    */
   async moveAway(graceOver: AbortSignal): Promise<void> {
     const { clock } = this.#deps
@@ -295,8 +313,9 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   }
 
   /**
-   * Waits until the connections that remain after `moveAway` have ended. Gives up when `failover.drain`
-   * has passed since the move, and with a hook, the time for the hook and its provider.
+   * Waits for the connections that remain after `moveAway` to close. Gives up when `failover.drain` has
+   * elapsed since the move. If a hook is configured, the limit is extended by the time that the hook
+   * and the hosting provider need.
    * @returns the number of connections that are still open
    */
   async drain(signal: AbortSignal): Promise<number> {
@@ -311,7 +330,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   }
 
   /**
-   * Stops keepalived. The addresses stay on `lo` until this object is disposed, so that HAProxy can
+   * Stops keepalived. The virtual IPs stay on `lo` until this object is disposed, so that HAProxy can
    * finish its responses.
    */
   async stop(): Promise<void> {
@@ -324,8 +343,8 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   }
 
   /**
-   * Ends the loop. After `stop` or `moveAway`, it also removes the addresses from this host. Otherwise
-   * they stay for the next agent.
+   * Stops the control loop. If `stop` or `moveAway` was called earlier, this also removes the virtual
+   * IPs from the host. Otherwise they stay assigned for the next agent.
    */
   async [Symbol.asyncDispose](): Promise<void> {
     const isFinal = this.#state === 'stopped' || this.#balancer.isLeaving
@@ -357,7 +376,11 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     return left === undefined ? { code: 'move-to-worse', ip, to, health } : { to, left }
   }
 
-  /** Only the provider knows where the visitors go. So the hook runs, also if this balancer is active. */
+  /**
+   * Moves an address to this load balancer. For an address that a hook moves, the hook runs even if
+   * this load balancer is already active, because only the hosting provider knows where the traffic
+   * actually goes.
+   */
   async #take(request: MoveRequest): Promise<MoveTarget> {
     const { ip, isForced } = request
     const [address, target] = [this.#addresses.get(ip), this.#checkTake(request)]
@@ -432,7 +455,10 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     return new Map([...this.#addresses].map(([ip, address]) => [ip, address.observe(all, nowMs)]))
   }
 
-  /** If `failover.hook` comes or goes, the election goes on with the other driver. */
+  /**
+   * Creates a driver for each configured address that doesn't have one. If `failover.hook` was added or
+   * removed, the driver is replaced, and the new driver continues with the same election.
+   */
   #addConfigured(ips: readonly string[], failover: AddressSettings['failover'], nowMs: number): void {
     for (const ip of ips) {
       const known = this.#addresses.get(ip)
@@ -490,8 +516,8 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   }
 
   /**
-   * Checks the host for missing programs and rights, and for router ids of other keepalived processes.
-   * Restarts keepalived if it is frozen or stuck.
+   * Checks the host for missing programs and privileges, and for router IDs that other keepalived
+   * processes use. Also restarts keepalived if it is frozen or stuck.
    */
   #checkHost(nowMs: number): void {
     if (nowMs - this.#host.atMs < HOST_CHECK_EVERY_MS) return
@@ -516,14 +542,15 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     this.#foreign.atMs = nowMs
     this.#keepalived.foreignRouterIds().then(
       ids => (this.#foreign.ids = ids),
-      () => undefined, // no file descriptor is free
+      () => undefined, // out of file descriptors
     )
   }
 
   #configure(nowMs: number): void {
     if (this.#configuring !== undefined || this.#state !== 'running' || nowMs < this.#configureAtMs)
       return
-    if (this.#host.problems.length > 0 && this.#addresses.size > 0) return // a keepalived that runs goes on
+    // Leave a running keepalived unchanged.
+    if (this.#host.problems.length > 0 && this.#addresses.size > 0) return
     const instances = this.#ofKeepalived().flatMap(address => address.instance() ?? [])
     const before = this.#keepalived.memory.text
     this.#configuring = this.#keepalived
@@ -540,7 +567,8 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
 
   #ownReport(): Omit<Report, 'version'> {
     const own = this.#balancer.report(this.#deps.clock.nowMs())
-    // In a handover, keepalived runs on. A hook has no process, but its visitors stay, too.
+    // Keep reporting the addresses during a handover, because keepalived keeps running. A hook has no
+    // running process, but the traffic still arrives at this host, so the same applies.
     const isKept =
       this.#keepalived.memory.text !== '' || (this.#state !== 'stopped' && this.#ofHook().length > 0)
     return this.#state !== 'running' && !isKept ? { ...own, addresses: [] } : own
@@ -606,8 +634,8 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   }
 
   /**
-   * Waits until `isDone` is true after a pass. Also resolves after `maxMs`, when the signal aborts, or
-   * when this object is disposed.
+   * Waits until `isDone` returns true after a pass. Also resolves after `maxMs`, when the signal
+   * aborts, or when this object is disposed.
    */
   #waitUntil(isDone: () => boolean, maxMs = Infinity, signal?: AbortSignal): Promise<void> {
     const hasEnded = () => this.#state === 'ended' || signal?.aborted === true || isDone()
@@ -624,7 +652,9 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   }
 }
 
-/** Returns undefined if the file is missing or broken. */
+/**
+ * Reads the state that the previous agent saved. Returns undefined if the file is missing or invalid.
+ */
 function readSaved(directory: string): Promise<z.output<typeof saved> | undefined> {
   return new StateFile(join(directory, STATE_FILE), saved).read().catch(() => undefined)
 }

@@ -14,14 +14,16 @@ const ERROR_CHARS_MAX = 4_096
 
 interface OutputCall {
   readonly command: string
-  /** Variables besides those of the agent. */
+  /** Environment variables to set in addition to the agent's own. */
   readonly env: Readonly<Record<string, string>>
   readonly timeoutMs: number
 }
 
 /**
- * Runs a command line with `sh`, and returns its standard output. At the end, its whole process group is killed.
- * @throws if the exit status is not 0. The message has the last line of its standard error
+ * Runs a command line with `sh`, and returns its standard output. Afterward, the command's whole
+ * process group is killed.
+ * @throws If the command exits with a non-zero status, times out or prints too much. The message
+ *   includes the last line of its standard error.
  */
 export async function readOutput(call: OutputCall, clock: Clock, signal: AbortSignal): Promise<string> {
   signal.throwIfAborted()
@@ -43,7 +45,7 @@ export async function readOutput(call: OutputCall, clock: Clock, signal: AbortSi
     try {
       if (child.pid !== undefined) process.kill(-child.pid, 'SIGKILL')
     } catch {
-      // The group has ended.
+      // The process group has already exited.
     }
   }
   // If the agent has too many open files, the streams are undefined and an `error` event follows.
@@ -56,7 +58,7 @@ export async function readOutput(call: OutputCall, clock: Clock, signal: AbortSi
     errors = (errors + chunk.toString()).slice(-ERROR_CHARS_MAX)
   })
   child.on('error', reject)
-  child.on('exit', killGroup) // a program in the background would keep the pipes open
+  child.on('exit', killGroup) // A background process would otherwise keep the pipes open.
   child.on('close', (status, killer) => {
     if (status === 0) resolve(Buffer.concat(chunks).toString())
     else fail(killer === null ? `it exited with status ${status}` : `it was killed by ${killer}`)

@@ -27,7 +27,10 @@ export class NameServers implements Disposable {
   readonly #signal: AbortSignal
   readonly #cancel = () => this.#resolver.cancel()
 
-  /** @param addresses the name servers. Default: the servers that `/etc/resolv.conf` lists now */
+  /**
+   * @param addresses the name servers to query. Defaults to the servers currently listed in
+   *   `/etc/resolv.conf`.
+   */
   constructor(addresses: readonly string[] | undefined, signal: AbortSignal) {
     try {
       if (addresses !== undefined) this.#resolver.setServers(addresses)
@@ -46,8 +49,8 @@ export class NameServers implements Disposable {
 
   /**
    * Resolves a name to its addresses. `ttl` is in seconds.
-   * @param type the record type. By default, AAAA is used only if the name has no A record. So a host
-   * with both types of records becomes only one server
+   * @param type the record type. By default, AAAA records are used only if the name has no A record, so
+   *   that a host with both types of records isn't listed as two servers.
    */
   async addresses(name: string, type?: 'A' | 'AAAA'): Promise<{ address: string; ttl: number }[]> {
     const ask = type === 'AAAA' ? 'resolve6' : 'resolve4'
@@ -76,7 +79,7 @@ export class NameServers implements Disposable {
   }
 }
 
-/** Returns the text of `/etc/resolv.conf`. Empty if there is none. */
+/** Returns the contents of `/etc/resolv.conf`, or an empty string if the file can't be read. */
 export function readResolvConf(): Promise<string> {
   return readFile('/etc/resolv.conf', 'utf8').catch(() => '')
 }

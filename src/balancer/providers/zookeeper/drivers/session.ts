@@ -17,7 +17,8 @@ import { encodeFrame, type JuteField, Frames, type Reader, WireError } from '../
 
 const HANDSHAKE_MS_MAX = 5_000
 /**
- * The time limit for a response, also to a ping. With `PING_MS`, a dead connection is found after 12 s.
+ * The time limit for any response, including the response to a ping. Together with `PING_MS`, it means
+ * that a dead connection is detected within 12 seconds.
  */
 const RESPONSE_MS_MAX = 10_000
 const PING_MS = 2_000
@@ -31,11 +32,11 @@ export interface SessionOptions {
   readonly tls: Tls
   /** The requested session timeout. The ZooKeeper server may adjust it to its own limits. */
   readonly timeoutMs: number
-  /** Is called with the path of each watch that fires. */
+  /** Called with the path of each watch that fires. */
   readonly onEvent?: ((path: string) => void) | undefined
 }
 
-/** `code` is 0, or the number of ZooKeeper's error. */
+/** A reply to a request. `code` is 0 on success, and ZooKeeper's error code otherwise. */
 export interface ZooKeeperReply {
   readonly code: number
   readonly body: Reader
@@ -47,13 +48,16 @@ interface Waiting {
   readonly reject: (failure: Error) => void
 }
 
-/** A session with ZooKeeper. Each error has a message for the operator, and ends the session. */
+/** A session with ZooKeeper. Any error ends the session, and has a message meant for the operator. */
 export class Session {
   id = 0n
   readonly #options: SessionOptions
   readonly #socket: Socket
   readonly #frames = new Frames()
-  /** The requests that wait for a reply, by xid. The handshake has no xid, so its key is undefined. */
+  /**
+   * The requests that are waiting for a reply, by xid. The handshake has no xid, so its key is
+   * undefined.
+   */
   readonly #waiting = new Map<number | undefined, Waiting>()
   readonly #endListeners: (() => void)[] = []
   #xid = 0
@@ -68,7 +72,7 @@ export class Session {
     socket.on('close', () => this.#lose({ code: 'ECONNRESET' }))
   }
 
-  /** Connects. Call `start` next. */
+  /** Opens the socket to the ZooKeeper server. Call `start` next to perform the handshake. */
   static async connect(options: SessionOptions): Promise<Session> {
     const { socket, usesTls } = options.endpoint
     const address = 'socketPath' in socket ? { path: socket.socketPath, port: 0 } : socket
@@ -86,8 +90,8 @@ export class Session {
   }
 
   /**
-   * Performs the handshake. It sends 0 as the last seen transaction (zxid), because a server that has
-   * lost its data would refuse a higher one.
+   * Performs the handshake. It sends 0 as the last seen transaction ID (zxid), because a server that
+   * has lost its data would refuse a higher one.
    */
   async start(): Promise<void> {
     const hello = [0, 0n, this.#options.timeoutMs, 0n, Buffer.alloc(16), false]
@@ -112,18 +116,21 @@ export class Session {
     return await this.#send(XID.auth, fields, RESPONSE_MS_MAX, ({ code }) => code)
   }
 
-  /** Sends a request. @param read turns the reply into the result, and throws only `WireError` */
+  /**
+   * Sends a request and waits for the reply.
+   * @param read converts the reply into the result. It may only throw `WireError`.
+   */
   ask<T>(op: number, fields: readonly JuteField[], read: (reply: ZooKeeperReply) => T): Promise<T> {
     this.#xid = (this.#xid % 0x7fff_ffff) + 1
     return this.#send(this.#xid, [this.#xid, op, ...fields], RESPONSE_MS_MAX, read)
   }
 
-  /** Calls a function when the session ends. */
+  /** Registers a listener that is called when the session ends. */
   onEnd(listener: () => void): void {
     this.#endListeners.push(listener)
   }
 
-  /** Ends the session on the server, too. It does not wait. */
+  /** Tells the server to end the session, and closes the connection without waiting for a reply. */
   close(): void {
     if (this.isOpen && this.id !== 0n) this.#socket.write(encodeFrame([0, OP.close]))
     this.abandon()
@@ -154,7 +161,7 @@ export class Session {
     this.#pingTimer = this.#options.clock.after(delayMs, () => {
       this.#send(XID.ping, [XID.ping, OP.ping], RESPONSE_MS_MAX, () => undefined).then(
         () => this.#pingAfter(delayMs),
-        () => undefined, // the session has ended, and its owner learns why
+        () => undefined, // the session has ended, and its next request reports why
       )
     })
   }
@@ -171,7 +178,7 @@ export class Session {
   #take(body: Reader): void {
     const [xid, , code] = this.id === 0n ? [undefined, 0n, 0] : [body.int(), body.long(), body.int()]
     if (xid === XID.event) {
-      const [, , path] = [body.int(), body.int(), body.text()] // after the type and the state
+      const [, , path] = [body.int(), body.int(), body.text()] // the path follows the event's type and state
       this.#options.onEvent?.(path)
       return
     }
@@ -183,8 +190,9 @@ export class Session {
   }
 
   /**
-   * Ends the session after a socket error. If that happens during the handshake, adds the likely causes:
-   * a server that refuses a session just closes the connection, without a reason.
+   * Ends the session after a socket error. If the error happened during the handshake, the message
+   * lists the likely causes, because a server that refuses a session just closes the connection without
+   * giving a reason.
    */
   #lose(failure: unknown): void {
     const isRefused =
