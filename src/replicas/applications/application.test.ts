@@ -8,7 +8,7 @@ import type { ReleaseSet } from './release-set.ts'
 
 const OLD = { number: 1, release: 'a'.repeat(12), user: 'ann', atMs: 0 }
 
-/** Returns an application whose complete release is `OLD`, just after a boot. */
+/** Returns an application as it is just after the host booted. Its last completed deploy is `OLD`. */
 function booted(deps: Partial<ApplicationDeps> = {}) {
   const clock = new VirtualClock()
   const host: { releaseSet?: ReleaseSet | undefined } = {}

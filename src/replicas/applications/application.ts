@@ -10,36 +10,57 @@ import { hasReached, type ReleaseSet } from './release-set.ts'
 import { type Deploy, EMPTY_RELEASE, releaseNameOf, type SavedApplication } from './schema.ts'
 
 export type LeaseRequest = RequestOf<'POST /internal/lease'>
-/** A deploy as the cluster knows it. */
+/** The fields that identify a deploy across the cluster. */
 export type DeployId = Pick<Deploy, 'number' | 'release'>
 
-/** A lease ends if its job has not renewed it for this long. So no lock is ever left. */
+/**
+ * A lease expires if the deploy job hasn't renewed it for this long, so that a dead job never leaves a
+ * lock behind.
+ */
 export const LEASE_MS = 30_000
-/** After this time, a request is answered although its step still runs. A reload of HAProxy can take 18 s. */
+/**
+ * How long a lease request waits for its step to finish before it responds that the step is still
+ * running. A step can take much longer, because an HAProxy reload alone can take 18 s.
+ */
 const RESPONSE_MS = 1_000
-/** No lease begins with an offer that is older than this. */
+/** The maximum age of an offer for which a lease can still be opened. */
 const OFFER_MS = 3_600_000
 const OFFERS_MAX = 8
 const COMPLETE_MAX = 5
-/** After a boot, workers wait at most this long for another host of their application. */
+/**
+ * After a boot, the maximum time that an application's workers wait for contact with another of its
+ * hosts before they start.
+ */
 const ALONE_MS = 10_000
 
-/** The cluster and the host, as one application sees them. */
+/** The interface through which an `Application` accesses the cluster and this host. */
 export interface ApplicationDeps {
   readonly clock: Clock
-  /** Returns the last complete deploy in the shared state. Any member can forge it. */
+  /**
+   * Returns the last completed deploy according to the shared state. Don't trust the result, because
+   * any member can forge that entry.
+   */
   readonly completeInCluster: () => DeployId | undefined
   readonly setCompleteInCluster: (deploy: DeployId) => Promise<void>
-  /** Returns the numbers of the complete deploys that the other members announce. */
+  /** Returns the numbers of the completed deploys that the other members announce. */
   readonly numbersOfOthers: () => readonly number[]
-  /** True if another host of the application is alive, and this host has that host's shared state. */
+  /**
+   * Returns true if another host of the application is alive, and this host has received that host's
+   * shared state.
+   */
   readonly knowsCluster: () => boolean
-  /** True while an instance with replaced settings takes requests. */
+  /** Returns true while an instance that still runs with the previous settings is serving requests. */
   readonly hasOldServers: () => boolean
-  /** True if another host has taken over data that the complete deploy has here. */
+  /**
+   * Returns true if another host has taken over data that the last completed deploy keeps on this host.
+   */
   readonly isFenced: (saved: SavedApplication) => boolean
   readonly save: (saved: SavedApplication) => Promise<void>
-  /** Activates a release set, or removes it. The services change in the background. @throws if nothing has changed */
+  /**
+   * Activates a release set, or removes the application if `releaseSet` is undefined. The services are
+   * updated in the background.
+   * @throws if the change couldn't be applied, in which case nothing has changed
+   */
   readonly apply: (releaseSet: ReleaseSet | undefined, user: string) => Promise<void>
   readonly announce: (complete: number | undefined, tried: number | undefined) => void
   readonly onComplete: (deploy: Deploy) => void
@@ -49,32 +70,38 @@ interface Lease {
   readonly deploy: Deploy
   readonly stage: Stage
   readonly tries: readonly string[]
-  /** The host that runs the job. */
+  /** The host that runs the deploy job. */
   readonly node: string
   readonly untilMs: number
 }
 
 /**
- * Decides which release of one application runs on this host (docs/decisions/0054). There is one rule:
- * run the newest complete release that root has put here. Run another one only while its job renews the
- * lease.
+ * Decides which release of one application runs on this host (docs/decisions/0054). The host runs the
+ * newest release that root installed here and whose deploy has completed. It only runs another release
+ * while the deploy job keeps renewing the lease for that release.
  */
 export class Application {
   readonly name: string
   readonly #deps: ApplicationDeps
   readonly #queue = new JobQueue()
-  /** The step that runs for each stage. A failed one stays until a request has got its error. */
+  /**
+   * The step that is in progress for each lease stage. A failed step stays here until a request has
+   * received its error.
+   */
   readonly #steps = new Map<string, { readonly request: LeaseRequest; readonly end: Promise<void> }>()
   readonly #startedAtMs: number
   #saved: SavedApplication
-  /** It is not saved, so a new agent begins with the complete release. */
+  /**
+   * The current lease. It isn't saved to disk, so a restarted agent goes back to the release of the
+   * last completed deploy.
+   */
   #lease: Lease | undefined
   #active: ReleaseSet | undefined
   #announced: readonly [complete: number | undefined, tried: number | undefined]
   #hasCheckedCluster: boolean
   #problem: string | undefined
 
-  /** @param active the release set with which the agent has started */
+  /** @param active the release set that the agent started with */
   constructor(
     name: string,
     saved: SavedApplication,
@@ -94,7 +121,7 @@ export class Application {
     return this.#saved
   }
 
-  /** The number of the deploy whose servers run here, or 0. */
+  /** The number of the deploy whose servers run on this host, or 0 if there is none. */
   get announced(): number {
     return this.#announced[1] ?? this.#announced[0] ?? 0
   }
@@ -103,17 +130,23 @@ export class Application {
     return this.#lease !== undefined
   }
 
-  /** True while a deploy is trying a new release here. False during a rollback, and while a failed deploy is undone. */
+  /**
+   * True while a deploy is testing a new release on this host. False during a rollback, including the
+   * rollback of a failed deploy.
+   */
   get isTryingNewRelease(): boolean {
     return this.#lease !== undefined && this.#lease.deploy.keepsDatabases !== true
   }
 
-  /** The services that this host tries for an open deploy. */
+  /** The services that this host is testing for the deploy that is in progress. */
   get tries(): readonly string[] {
     return this.#active?.tried?.tries ?? []
   }
 
-  /** The complete release, if its settings are active and its workers may run. */
+  /**
+   * The release of the last completed deploy. Undefined unless that release's settings are active and
+   * its workers are allowed to run.
+   */
   get currentRelease(): string | undefined {
     const { complete, hasWorkers } = this.#active ?? {}
     return hasWorkers === true && complete === this.#saved.complete[0]?.release ? complete : undefined
@@ -127,7 +160,8 @@ export class Application {
       node: this.#lease.node,
     }
     const inCluster = this.#deps.completeInCluster()
-    // The cluster hears of a completion a moment before this host has saved it.
+    // The shared state shows a deploy as complete shortly before this host has saved that fact. Don't
+    // report the host as outdated in the meantime.
     const isCompleting = inCluster && this.#offerOf(inCluster) && this.#problem === undefined
     const isOutdated = this.#isOutdated() && !isCompleting
     const { isFenced } = this.#active ?? {}
@@ -144,8 +178,11 @@ export class Application {
   }
 
   /**
-   * Notes a deploy that root allows. If the cluster has completed it, this host switches to it.
-   * @throws RefusedError if its number is too low or too high; the errors of `pass`
+   * Records that root allows this host to run a deploy. If the cluster has already completed that
+   * deploy, this host switches to its release.
+   * @throws RefusedError if a newer or conflicting deploy exists, or if the deploy's number is too far
+   *   in the future
+   * @throws any error from `pass`
    */
   offer(deploy: Deploy): Promise<void> {
     return this.#queue.run(async () => {
@@ -154,7 +191,8 @@ export class Application {
         number === deploy.number && release !== deploy.release
       if (deploy.number <= (complete[0]?.number ?? 0) || offers.some(isRival))
         throw new RefusedError(`another deploy of ${this.name} started before this one could`)
-      // The number comes from the clocks and the states of all hosts, and one of them may lie.
+      // The deploy number is a timestamp that is derived from the clocks and states of all hosts.
+      // Validate it, because any host could report a false value.
       if (!isPlausibleTime(deploy.number * 1_000, this.#deps.clock.wallMs()))
         throw new RefusedError(
           `the deploy's timestamp (${deploy.number}) is too far ahead of this host's clock`,
@@ -166,10 +204,12 @@ export class Application {
   }
 
   /**
-   * Opens, renews, advances or ends a lease. Each request says all that the job wants, so requests can be
-   * lost, repeated or late. A renewal does not wait for other work.
-   * @returns false if the host still works on it. The job then repeats the request
-   * @throws RefusedError if root has not offered the deploy, or another one is open; the errors of `pass`
+   * Opens, renews, advances or closes a lease. Each request carries the full state that the deploy job
+   * wants, so requests can safely be lost, repeated or delayed. A renewal takes effect immediately,
+   * without waiting for queued work.
+   * @returns false if the host is still working on the request, in which case the job repeats it
+   * @throws RefusedError if root hasn't offered the deploy, or if another deploy is in progress
+   * @throws any error from `pass`
    */
   async follow(request: LeaseRequest): Promise<boolean> {
     const { clock } = this.#deps
@@ -195,7 +235,10 @@ export class Application {
     }
   }
 
-  /** Activates the release set again, after root has replaced the file of a release. @throws the errors of `pass` */
+  /**
+   * Activates the release set again after root has replaced a release's file.
+   * @throws any error from `pass`
+   */
   reload(): Promise<void> {
     return this.#queue.run(() => {
       this.#active = undefined
@@ -203,7 +246,11 @@ export class Application {
     })
   }
 
-  /** Makes the host follow the rule. Call it each second. @throws if the release set or the state cannot be changed */
+  /**
+   * Works out which release set this host should run, and activates it if it isn't active yet. Call
+   * this once a second.
+   * @throws if the release set can't be activated or the state can't be saved
+   */
   pass(): Promise<void> {
     return this.#queue.run(() => this.#pass())
   }
@@ -219,7 +266,8 @@ export class Application {
       if (stage === 'complete') await this.#complete(offer)
       else this.#try(offer, stage, request)
     }
-    // A saved completion is final, so the job must not take it for a failure. Later passes try again.
+    // Once the completion of a deploy is saved, it is final. Ignore errors at that stage, so that the
+    // job doesn't treat the deploy as failed. Later passes retry the activation.
     await this.#pass().catch(failure => {
       if (stage !== 'complete') throw failure
     })
@@ -233,8 +281,9 @@ export class Application {
       const offer = inCluster && this.#offerOf(inCluster)
       if (offer !== undefined) await this.#complete(offer)
       const [own] = this.#saved.complete
-      // The true entry comes back after a new key, and after a member has deleted or lowered it.
-      // A member can also fill the shared state. That must not keep this host from its rule.
+      // Restore the shared state's entry if it is behind this host, which happens after a key change,
+      // or if a member deleted or lowered the entry. Ignore errors, because a member could fill up the
+      // shared state, and that must not stop this host from running the right release.
       if (own !== undefined && own.number > (inCluster?.number ?? 0))
         await setCompleteInCluster({ number: own.number, release: own.release }).catch(() => undefined)
       const releaseSet = this.#wantedReleaseSet()
@@ -259,14 +308,15 @@ export class Application {
         `deploy ${deploy.number} has expired, because it was prepared on this host more than an hour ago`,
       )
     const stage = open !== undefined && hasReached(open.stage, wanted) ? open.stage : wanted
-    // The list of a job only grows, so a shorter one is late.
+    // A job only ever adds to its list of services to test, so a shorter list comes from a delayed
+    // request.
     const tries = open !== undefined && open.tries.length > asked.length ? open.tries : asked
     this.#lease = { deploy, stage, tries, node, untilMs: clock.nowMs() + LEASE_MS }
-    this.#hasCheckedCluster = true // the job has come through the cluster
+    this.#hasCheckedCluster = true // the job's request proves that this host is in contact with the cluster
   }
 
   async #complete(deploy: Deploy): Promise<void> {
-    if (deploy.isForBuild) return // only a forged word asks for that
+    if (deploy.isForBuild) return // only a forged message would complete a build-only deploy
     await this.#save({
       complete: [deploy, ...historyBefore(deploy, this.#saved.complete)].slice(0, COMPLETE_MAX),
       offers: this.#saved.offers.filter(({ number }) => number > deploy.number),
@@ -279,11 +329,14 @@ export class Application {
     this.#deps.onComplete(deploy)
   }
 
-  /** After this, no late request and no forged entry can start the rejected release. */
+  /**
+   * Removes a rejected deploy's offer and lease, so that neither a delayed request nor a forged entry
+   * in the shared state can start its release.
+   */
   async #withdraw(offer: Deploy | undefined): Promise<void> {
     if (this.#lease?.deploy.number === offer?.number) this.#lease = undefined
     const offers = this.#saved.offers.filter(other => other !== offer)
-    // A full disk must not block the way back, or keep the offer.
+    // Drop the offer from memory even if saving fails, because a full disk must not block the rollback.
     await this.#save({ offers }).catch(() => undefined)
     this.#saved = { ...this.#saved, offers }
   }
@@ -314,7 +367,11 @@ export class Application {
     }
   }
 
-  /** An entry alone stops no worker, because it can be forged. A member must also announce that deploy as complete. */
+  /**
+   * Returns true if this host may run the application's workers. A newer deploy in the shared state
+   * isn't enough to stop them, because that entry can be forged. Another member must also announce the
+   * deploy as complete.
+   */
   #mayRunWorkers(): boolean {
     const { clock, knowsCluster, numbersOfOthers, completeInCluster } = this.#deps
     this.#hasCheckedCluster ||= knowsCluster() || clock.nowMs() >= this.#startedAtMs + ALONE_MS
@@ -328,8 +385,10 @@ export class Application {
   }
 
   /**
-   * A host that catches up keeps its old number until its old servers are out. Otherwise they would get requests.
-   * So does a host that goes back, because the balancers must know that two releases serve.
+   * Announces this host's deploy numbers to the cluster. A host that is catching up keeps announcing
+   * its old number until its old servers are out of rotation, because those servers would otherwise get
+   * requests. A host that is rolling back waits in the same way, because the load balancers must know
+   * that two releases are serving.
    */
   #announce(): void {
     const { completeInCluster, hasOldServers, announce } = this.#deps
@@ -350,7 +409,11 @@ export class Application {
   }
 }
 
-/** After a removal, no database runs that a rollback could keep. */
+/**
+ * Returns true if completing the deploy changes the release that the databases run from. That is also
+ * true for a rollback after the application was removed, because there are no running databases to
+ * keep.
+ */
 export function bringsDatabases(
   deploy: Deploy,
   { databases = EMPTY_RELEASE }: Pick<SavedApplication, 'databases'>,
@@ -359,8 +422,11 @@ export function bringsDatabases(
 }
 
 /**
- * Returns the other complete deploys. A rollback leaves all that came after its target, so the next one goes
- * further back. A return to a release that was left undoes a rollback, and leaves nothing.
+ * Returns the history of completed deploys to keep below `deploy`, without any earlier deploy of the
+ * same release.
+ *
+ * A rollback marks all deploys after its target with `isLeft`, so that the next rollback goes further
+ * back. Returning to a release that has this mark undoes a rollback, and marks nothing.
  */
 export function historyBefore(deploy: Deploy, complete: readonly Deploy[]): Deploy[] {
   const isTarget = ({ release }: Deploy) => releaseNameOf(release) === releaseNameOf(deploy.release)

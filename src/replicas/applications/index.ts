@@ -1,8 +1,10 @@
 /**
- * applications: decides which release of each application runs on this host. `muster deploy` brings the
- * releases by SSH, and `replicas/rollout` has the job that tries one. `application.ts` has the rule, and
- * `release-set.ts` says which settings follow from it. No request of another member can start what root has
- * not offered here.
+ * Decides which release of each application runs on this host. A request from another member can never
+ * start a release unless root on this host has offered it.
+ *
+ * `muster deploy` copies the releases to the host over SSH, and the deploy job in `replicas/rollout`
+ * tests each new release. `application.ts` chooses the releases to run, and `release-set.ts` derives
+ * the settings from them.
  */
 export { Application, LEASE_MS } from './application.ts'
 export { announceFirstDeploys, Applications, CompleteReleases } from './drivers/applications.ts'

@@ -1,4 +1,4 @@
-/** Says which settings an application adds to those of its host. Pure. */
+/** Computes the settings that an application adds to its host's configuration. This file is pure. */
 import { isDeepStrictEqual } from 'node:util'
 import { splitDomain } from '../../base/tools/index.ts'
 import { STAGES, type Stage } from '../../cluster/api/index.ts'
@@ -9,9 +9,12 @@ import { EMPTY_RELEASE, type Release, type WrittenPool } from './schema.ts'
 
 /** The releases of one application that are active on this host. */
 export interface ReleaseSet {
-  /** The id of the last complete release. Undefined during the first deploy. */
+  /** The ID of the release of the last completed deploy. Undefined during the first deploy. */
   readonly complete?: string | undefined
-  /** The release of an open lease. The services of `stage` run, and so do those in `tries`. */
+  /**
+   * The release that is being tested under a lease. It runs the services that have switched by `stage`,
+   * plus the services listed in `tries`.
+   */
   readonly tried?:
     | {
         readonly release: string
@@ -20,11 +23,14 @@ export interface ReleaseSet {
         readonly keepsDatabases?: boolean | undefined
       }
     | undefined
-  /** The id of the release whose databases run. */
+  /** The ID of the release that the running databases belong to. */
   readonly databases?: string | undefined
-  /** False while this host may have missed a deploy. */
+  /** Whether the application's workers may run. False while this host may have missed a deploy. */
   readonly hasWorkers: boolean
-  /** True if another host has taken over data of the complete release. None of its services runs then. */
+  /**
+   * True if another host has taken over data that the `complete` release uses. None of that release's
+   * services run in this case.
+   */
   readonly isFenced?: true
 }
 
@@ -35,9 +41,12 @@ type Read = (id: string) => Release
 const NO_RELEASE: Release = { databases: [], settings: { services: {} } }
 
 /**
- * Returns the settings of a release set. An open deploy removes only what it replaces on a volume, and adds no domain, so that its way back is
- * always open. It changes no scheduled service either. In its last stage, a domain can move to another pool, while the old one still has its servers.
- * @param read returns the release with an id
+ * Computes the settings for a release set.
+ *
+ * So that a deploy in progress can always be rolled back, it adds no domains, and only removes the
+ * services that it replaces on a volume. It doesn't change scheduled services either. In the deploy's
+ * last stage, a domain can move to another pool while the old pool still has its servers.
+ * @param read returns the release with the given ID
  */
 export function settingsOf(releaseSet: ReleaseSet, read: Read): Settings {
   const { old: complete, next } = releasesOf(releaseSet, read)
@@ -69,9 +78,13 @@ export function settingsOf(releaseSet: ReleaseSet, read: Read): Settings {
   }
 }
 
-/** Keeps the routes, so that no request goes to another application. */
+/**
+ * Removes all services from the settings. The routes are kept, so that their requests don't go to
+ * another application.
+ */
 export function withoutServices(settings: Settings | undefined): Settings {
-  // Otherwise the last server of a pool would wait for the others to come back.
+  // Set `min_servers` to 0, or the last server of a pool would wait for the other servers to come back
+  // before it stops.
   const pools = Object.entries(settings?.balancer?.pools ?? {}).map(([name, pool]) => [
     name,
     { ...pool, min_servers: 0 },
@@ -80,7 +93,10 @@ export function withoutServices(settings: Settings | undefined): Settings {
   return { ...settings, ...(balancer && { balancer }), services: {} }
 }
 
-/** Returns the complete and the tried release, each with the databases that run with it. */
+/**
+ * Returns the release of the last completed deploy (`old`) and the release being tested (`next`), each
+ * combined with the databases that run alongside it.
+ */
 export function releasesOf(
   releaseSet: Omit<ReleaseSet, 'hasWorkers'>,
   read: Read,
@@ -95,7 +111,10 @@ export function releasesOf(
   return { old: releaseOf(complete, true), next: releaseOf(tried?.release, tried?.keepsDatabases) }
 }
 
-/** Returns `release` with the databases of `newer`, and without the services that those replace. One whose data has left its host since stays away. */
+/**
+ * Returns `release` with the databases of `newer`, and without the services that those databases
+ * replace. A database is left out if its data has since moved to another host.
+ */
 export function withDatabases(release: Release, newer: Release): Release {
   const services = { ...release.settings.services }
   const kept = newer.databases.filter(name => !hasMoved(shortNameOf(name), newer, release))
@@ -105,7 +124,12 @@ export function withDatabases(release: Release, newer: Release): Release {
   return { ...release, databases, settings: { ...release.settings, services } }
 }
 
-/** Takes `writable_layer` and `mounts` out of the services, because no operator may write them. @returns `released`: the services with those keys */
+/**
+ * Removes `writable_layer` and `mounts` from the services, because operators aren't allowed to set
+ * these keys in the configuration.
+ * @returns the remaining `settings`, and in `released` the original services, which still have these
+ *   keys
+ */
 export function splitReleasedKeys(settings: Settings) {
   const services: Settings['services'] = {}
   const released = new Map<string, Service>()
@@ -117,7 +141,9 @@ export function splitReleasedKeys(settings: Settings) {
   return { settings: { ...settings, services }, released }
 }
 
-/** Lists the services of a release, and says when a deploy switches each of them. */
+/**
+ * Lists the services of a release, each with the stage in which a deploy switches it to that release.
+ */
 export function servicesOf(
   next: Release,
   old: Release | undefined = NO_RELEASE,
@@ -136,7 +162,9 @@ export function servicesOf(
   }))
 }
 
-/** Lists the domains of a release, each with its pool in both releases. */
+/**
+ * Lists the domains of the `next` release, each with the pool that serves it in `next` and in `old`.
+ */
 export function domainsOf(next: Release, old: Release = NO_RELEASE): Domain[] {
   const before = claimsOf(old)
   return claimsOf(next).map(({ name, host, pool, isHttps }) => {
@@ -157,11 +185,17 @@ export function touchedDatabases(
   )
 }
 
+/** Returns true if `stage` is the same as or later than `wanted`. */
 export function hasReached(stage: Stage | undefined, wanted: Stage): boolean {
   return stage !== undefined && STAGES.indexOf(stage) >= STAGES.indexOf(wanted)
 }
 
-/** The migration may need a database, or a new cache. Workers come last, because traffic cannot judge them. One host tries each of them earlier. */
+/**
+ * Returns the deploy stage in which a service switches to the new release. Databases and new services
+ * with a pulled image, such as a cache, switch first because the migration may need them. Workers
+ * switch last, because there is no traffic to judge them by, although one host tests each worker
+ * earlier.
+ */
 function stageOf(name: string, next: Release, old: Release): Stage {
   const service = next.settings.services[name] ?? {}
   if (service.pool !== undefined) return 'servers'
@@ -170,7 +204,10 @@ function stageOf(name: string, next: Release, old: Release): Stage {
   return replacedBy(name, next, old).length > 0 ? 'servers' : 'all'
 }
 
-/** Returns the services that leave a volume to which this one comes. They must end before it starts. */
+/**
+ * Returns the old services that give up a volume that the service `name` takes over. They must exit
+ * before that service starts.
+ */
 function replacedBy(name: string, { settings: next }: Release, { settings: old }: Release): string[] {
   const service = next.services[name] ?? {}
   return Object.entries(old.services).flatMap(([other, former]) => {
@@ -185,6 +222,10 @@ function sharesVolume(a: Service, b: Service): boolean {
   return writable(a.mounts).some(own => writable(b.mounts).some(({ volume }) => volume === own.volume))
 }
 
+/**
+ * Returns true if the second release has one of the service's volumes on another host, with a higher
+ * generation than in the first release.
+ */
 function hasMoved(
   service: string,
   { volumes: before = [] }: Release,
@@ -198,7 +239,10 @@ function hasMoved(
     })
 }
 
-/** True if a server ends before the one with its new name starts. Its domains cannot wait for the last stage. */
+/**
+ * Returns true if the deploy renames a server that writes to a volume. The old server must exit before
+ * the renamed one starts, so its domains have to move right away rather than in the last stage.
+ */
 function renamesWriter(next: Release, old: Release): boolean {
   const writers = (old.volumes ?? []).flatMap(({ users }) => users.map(({ service }) => service))
   const names = next.origin?.services.map(({ name }) => name) ?? writers
@@ -207,10 +251,16 @@ function renamesWriter(next: Release, old: Release): boolean {
   )
 }
 
-/** The images that `muster deploy` builds have this host in their names. No registry can have it (RFC 2606). */
+/**
+ * The registry host in the names of the images that `muster deploy` builds. No real registry can have
+ * this name (RFC 2606).
+ */
 export const OWN_IMAGES = 'muster.invalid'
 
-/** True for a service that runs a pulled image, and writes to a volume. */
+/**
+ * Returns true if a service counts as a database: it runs a pulled image, writes to a volume, and isn't
+ * scheduled.
+ */
 export function runsDatabase(service: Service): boolean {
   return isPulled(service) && !isScheduled(service) && writable(service.mounts).length > 0
 }
@@ -219,7 +269,11 @@ function isPulled({ image }: Service): boolean {
   return typeof image === 'string' && !image.startsWith(`${OWN_IMAGES}/`)
 }
 
-/** Balancers keep outdated servers out of traffic, and placement stops outdated replicas. Nobody else stops a worker. */
+/**
+ * Returns true for a service that has to be stopped explicitly when this host is outdated. Other
+ * services don't need that, because load balancers keep outdated servers out of rotation, and placement
+ * stops outdated replicas.
+ */
 function isWorker(service: Service): boolean {
   if (isPulled(service) || isScheduled(service)) return false
   return service.pool === undefined && sharedMaxOf(service) === undefined
@@ -230,8 +284,12 @@ function isScheduled({ schedule }: Service): boolean {
 }
 
 /**
- * Hosts begin or cease to share replicas all at once, in the stage `all`. A host that shared them alone would
- * start them all. The former `scale` may not fit another port, and one of 0 would try nothing.
+ * Keeps a service's old `scale` setting if the new release switches between per-host replicas and
+ * replicas that are shared across hosts. All hosts must make that switch together, in the `all` stage,
+ * because a host that switched alone would start all the shared replicas itself.
+ *
+ * The old setting isn't kept if the port changes, because it may not work with the new port, or if the
+ * maximum is 0, because nothing would be tested.
  */
 function withFormerSharing(service: Service, old: Service | undefined): Service {
   const [max, oldMax] = [sharedMaxOf(service), sharedMaxOf(old ?? {})]
@@ -241,7 +299,10 @@ function withFormerSharing(service: Service, old: Service | undefined): Service 
   return old?.scale === undefined ? others : { ...others, scale: old.scale }
 }
 
-/** Returns the most replicas that the hosts share. Undefined if each host has its own. */
+/**
+ * Returns the maximum number of replicas that are shared across the hosts. Returns undefined if the
+ * number of replicas is set per host.
+ */
 function sharedMaxOf({ scale }: Service): number | undefined {
   return typeof scale === 'object' ? scale.max : scale
 }
@@ -250,13 +311,17 @@ function perHostOf({ scale }: Service): number | undefined {
   return typeof scale === 'object' ? scale.per_host : undefined
 }
 
-/** True if no instance is replaced for the difference between two services. */
+/** Returns true if changing a service's settings from `a` to `b` wouldn't replace any instance. */
 export function isSameService(a: Service | undefined, b: Service | undefined): boolean {
   const relevant = (service: Service | undefined) =>
     service && { ...service, scale: perHostOf(service) }
   return isDeepStrictEqual(relevant(a), relevant(b))
 }
 
+/**
+ * Merges the load balancer settings of the old and the new release for a deploy that is in progress.
+ * Domains stay in their old pools unless `movesDomains` is true.
+ */
 function balancerOf(before: Release, after: Release, movesDomains: boolean): Settings['balancer'] {
   const [old, next] = [before.settings.balancer, after.settings.balancer]
   if (next === undefined) return old
@@ -271,7 +336,7 @@ function balancerOf(before: Release, after: Release, movesDomains: boolean): Set
     const claims = claimsOf(before)
     for (const [name, pool] of Object.entries(pools)) {
       const own = claims.filter(claim => (owners.get(claim.name) ?? claim.pool) === name)
-      // A redirect moves with the domain that it leads to.
+      // A redirect moves to the new pool together with the domain that it points to.
       const redirects = Object.entries(old?.pools ?? {}).flatMap(([former, { redirect_from = [] }]) =>
         own.length > 0 && own[0] === claims.find(claim => claim.pool === former) ? redirect_from : [],
       )
@@ -283,13 +348,14 @@ function balancerOf(before: Release, after: Release, movesDomains: boolean): Set
       }
     }
   }
-  // The hook takes the visitors from wherever they go now. So it waits until the deploy is complete.
+  // A failover hook diverts clients from wherever they currently connect, so it isn't enabled until the
+  // deploy is complete.
   const { failover, address: _, ...withoutFailover } = next
   const hasHook = (failover as { hook?: unknown } | undefined)?.hook !== undefined
   return { ...(hasHook ? withoutFailover : next), ...old, pools }
 }
 
-/** Lists the setting `domains` of all pools. */
+/** Lists the entries of the `domains` setting of all of the release's pools. */
 function claimsOf({ settings }: Release) {
   return Object.entries(settings.balancer?.pools ?? {}).flatMap(([pool, { domains }]) =>
     [domains ?? []].flat().map(written => {
@@ -299,7 +365,10 @@ function claimsOf({ settings }: Release) {
   )
 }
 
-/** Returns `pool`, with the `allow_servers` of both. Hosts come and go with a release. */
+/**
+ * Returns `pool` with the `allow_servers` entries of both pools, because a release can add and remove
+ * hosts.
+ */
 function withServersOfBoth(pool: WrittenPool, other: WrittenPool): WrittenPool {
   const key = 'allow_servers'
   const both = [pool[key] ?? [], other[key] ?? []].flat()

@@ -5,14 +5,17 @@ import { STAGES } from '../../cluster/api/index.ts'
 
 const name = text.regex(/^[\w-]{1,48}$/)
 
-/** All that `muster deploy` must know of a host. It gives the keys to new hosts. */
+/**
+ * Everything that `muster deploy` needs to know about a host. It includes the secret keys, which the
+ * deploy passes on to new hosts.
+ */
 export const ApplicationHost = z.object({
   application: ApplicationReport,
   node: text,
   ip: text,
-  port: integer, // the port of gossip
+  port: integer, // the gossip port
   isBalancer: boolean,
-  httpPort: integer.optional(), // the port of the frontend that gets the domains of pools
+  httpPort: integer.optional(), // the port of the frontend that serves the pools' domains
   httpsPort: integer.optional(),
   withApplication: texts, // the members that announce a deploy of the application
   hasFailoverHook: boolean.optional(),
@@ -23,54 +26,58 @@ export const ApplicationHost = z.object({
 })
 export type ApplicationHost = Infer<typeof ApplicationHost>
 
-/** The uploads and downloads of the instances that a deploy has replaced on one host. */
+/** The number of uploads and downloads on the instances that a deploy has replaced on one host. */
 export const OldTransfers = z.object({
   moving: integer,
   cutOff: integer,
-  isComplete: boolean, // false if a balancer has not answered
+  isComplete: boolean, // false if a load balancer didn't respond
 })
 export type OldTransfers = Infer<typeof OldTransfers>
 
 export const SinglePoints = z.object({
   lines: texts,
-  publicMembers: texts, // the other members that this host reaches at a public address, so in clear
+  // The other members that this host reaches at a public address, and therefore unencrypted.
+  publicMembers: texts,
 })
 
 const Domain = z.object({
-  name: text.regex(/^[\w.*-]{1,253}(\/[\w.~/-]{1,250})?$/), // without `http://`, but with its path
+  name: text.regex(/^[\w.*-]{1,253}(\/[\w.~/-]{1,250})?$/), // includes the path, but not `http://`
   isHttps: boolean,
   pool: name,
-  oldPool: name.optional(), // the pool of the complete release that can answer for the domain
+  oldPool: name.optional(), // the pool of the last completed release that can serve the domain
 })
 export type Domain = Infer<typeof Domain>
 
 export const LeaseReport = z.object({
-  isWorking: boolean, // the host has not reached the stage yet, and works on it
-  /** The services of the tried release on this host. Empty after the stage `open`. */
+  isWorking: boolean, // true while the host is still working toward the requested stage
+  /**
+   * The services that the release being tested has on this host. Only filled in for the `open` stage.
+   */
   services: z
     .array(
       z.object({
         name,
         pool: name.optional(),
-        stage: z.enum(STAGES), // the stage in which it switches
-        hasPreDeploy: boolean, // it has a command `pre_deploy`
-        isScheduled: boolean, // it has no instance that a deploy could try or wait for
+        stage: z.enum(STAGES), // the stage in which the service switches to the new release
+        hasPreDeploy: boolean, // whether the service has a `pre_deploy` command
+        isScheduled: boolean, // a scheduled service has no instance that a deploy could test or wait for
         isNew: boolean,
-        isChanged: boolean, // it is new, or differs from the complete release of this host
-        replaces: z.array(name).optional(), // the services that end before it starts on their volume
-        replicas: integer, // the number that this host runs now
+        isChanged: boolean, // the service is new, or differs from this host's last completed release
+        // The services that must exit before this service starts on their volume.
+        replaces: z.array(name).optional(),
+        replicas: integer, // the number of replicas that this host currently runs
       }),
     )
     .max(100),
-  /** The domains of the tried release. Only a balancer has any. */
+  /** The domains of the release being tested. Only load balancers report domains. */
   domains: z.array(Domain).max(1_000).optional(),
 })
 export type LeaseReport = Infer<typeof LeaseReport>
 
-/** The user, folder, variables and image of a service, for `muster run`. */
+/** The user, working directory, environment variables and image of a service, for `muster run`. */
 export const ServiceContext = z.object({
   application: text.optional(),
-  /** The slice for a container. */
+  /** The systemd slice to run a container in. */
   slice: text.optional(),
   noNewPrivileges: z.boolean().optional(),
   user: text.optional(),
@@ -87,17 +94,19 @@ export type ServiceContext = Infer<typeof ServiceContext>
 
 const StoredVolume = z.object({
   name: text.max(4_096),
-  generation: integer.optional(), // absent if the table does not know it
+  generation: integer.optional(), // absent if the volume isn't in the volume table
   state: z.enum(['used', 'lost', 'unused']),
   usedBy: z.array(name).max(100),
   folder: text.max(4_096).optional(),
-  bytes: integer.min(0).optional(), // absent if it was not counted in time
+  bytes: integer.min(0).optional(), // absent if measuring the size timed out
 })
 export type StoredVolume = Infer<typeof StoredVolume>
 
 export const OwnVolumes = z.object({ volumes: z.array(StoredVolume) })
 
-/** It names each host by its label in the application's file. */
+/**
+ * An application's volumes on all of its hosts. Hosts are identified by their labels in `muster.yaml`.
+ */
 export const VolumeList = z.object({
   volumes: z.array(StoredVolume.extend({ host: text })),
   silentHosts: texts,

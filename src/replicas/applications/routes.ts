@@ -14,7 +14,10 @@ export const APPLICATION_ROUTES = {
     response: async () => (await responses()).ApplicationHost,
     showsSecrets: true,
   },
-  /** Checks a release in this host's files. With `number`, also allows its deploy. */
+  /**
+   * Validates a release that is installed on this host. If `number` is given, also allows the deploy
+   * with that number to run the release.
+   */
   'POST /internal/offer': {
     rights: ['socket'],
     query: z.object({
@@ -31,7 +34,10 @@ export const APPLICATION_ROUTES = {
     }),
     response: async () => z.object({}),
   },
-  /** Answers when the firewall knows a new application. Its first build waits for that. */
+  /**
+   * Responds once the firewall has been updated for a new application. The application's first build
+   * waits for this.
+   */
   'POST /internal/firewall': {
     rights: ['socket'],
     response: async () => z.object({}),
@@ -42,13 +48,16 @@ export const APPLICATION_ROUTES = {
     query: z.object({ application: params.text }),
     response: async () => (await responses()).OldTransfers,
   },
-  /** Says what the loss of which host would cost one application, or all. */
+  /** Describes what would be lost if each host failed, for one application or for all of them. */
   'GET /internal/single-points': {
     rights: ['socket'],
     query: z.object({ application: params.optionalText }),
     response: async () => (await responses()).SinglePoints,
   },
-  /** Lists the volumes on all hosts of an application. With `isQuick`, it hardly waits for their sizes. */
+  /**
+   * Lists the volumes on all hosts of an application. With `isQuick`, it waits only briefly for their
+   * sizes.
+   */
   'GET /internal/volumes': {
     rights: ['socket'],
     query: volumesQuery,
@@ -67,7 +76,7 @@ export const APPLICATION_ROUTES = {
     query: z.object({ application: params.text }),
     response: async () => (await responses()).OwnUsage,
   },
-  /** Opens, renews, advances or ends the lease for an offered release on this host. */
+  /** Opens, renews, advances or closes the lease for an offered release on this host. */
   'POST /internal/lease': {
     rights: ['socket', 'cluster'],
     isCommand: true,
@@ -75,9 +84,10 @@ export const APPLICATION_ROUTES = {
       application: params.text,
       number: deployNumber,
       release,
-      job: z.string().regex(/^[\w.-]{1,128}$/), // the host that runs the job
-      stage: z.enum([...STAGES, 'complete', 'closed']), // `closed`: the host goes back
-      // The services that this host tries for all: it switches them now, and runs at least one replica of each.
+      job: z.string().regex(/^[\w.-]{1,128}$/), // the host that runs the deploy job
+      stage: z.enum([...STAGES, 'complete', 'closed']), // `closed` makes the host roll back
+      // The services that this host tests on behalf of all hosts. It switches them right away, and runs
+      // at least one replica of each.
       tries: z
         .string()
         .transform(names => names.split(',').filter(name => name !== ''))

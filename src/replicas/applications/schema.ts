@@ -1,29 +1,45 @@
-/** The files of an application on a host. `muster receive` writes the releases, and the agent writes the state. */
+/**
+ * Defines the files that an application has on a host. `muster receive` writes the releases, and the
+ * agent writes the state.
+ */
 import * as z from 'zod'
 import type { WrittenService } from '../../host/supervisor/schema.ts'
 import type { DataMount } from '../../host/volumes/index.ts'
 
-/** The name has no `_`, because that ends it in the names of services. With `muster-` before it, it is a user's name. */
+/**
+ * Matches a valid application name. It can't contain `_`, because that separates the application from
+ * the service in full service names. Prefixed with `muster-`, it must also be a valid user name.
+ */
 export const APPLICATION_NAME = /^[a-z](?:[a-z0-9-]{0,22}[a-z0-9])?$/
 /**
- * The first 12 digits name a release. They are a hash with a secret salt, so nobody can test guesses of
- * secrets with it. The other digits stand for its hosts and for the files that were built.
+ * A release ID. The first 12 hex digits are the release's name. They are a hash with a secret salt, so
+ * that the name can't be used to verify guesses of the release's secrets. The remaining digits identify
+ * the release's hosts and built files.
  */
 export const Id = z.string().regex(/^[0-9a-f]{12,28}$/)
-/** The name of a tree: a folder that is never changed. It begins with its part, and ends with its digest. */
+/**
+ * The name of a tree, which is an immutable directory of release files. The name begins with the part
+ * of the release that the tree holds, such as `app`, and ends with the tree's digest.
+ */
 export const TreeName = z.string().regex(/^[\w-]{1,64}(\.[0-9a-f]{1,32}){0,2}\.[0-9a-f]{32}$/)
 
-/** True if processes run in this tree. */
+/** Returns true if the tree with this name holds code that runs as processes. */
 export function isProcessTree(name: string): boolean {
   return /^(app|site)\./.test(name)
 }
 
-/** Returns the part of an id that people see. It stays the same when hosts come and go. */
+/**
+ * Returns the prefix of a release ID that is shown to users. It stays the same when hosts are added or
+ * removed.
+ */
 export function releaseNameOf(id: string): string {
   return id.slice(0, 12)
 }
 
-/** One deploy: a release with a number. A rollback is a new number for an old release. */
+/**
+ * A deploy, which is a release together with a deploy number. A rollback deploys an old release under a
+ * new number.
+ */
 export const Deploy = z.object({
   number: z.int().min(1),
   release: Id,
@@ -31,15 +47,18 @@ export const Deploy = z.object({
   /** The first line of the commit's message. */
   subject: z.string().optional(),
   user: z.string(),
-  /** The time of the offer, by this host's wall clock. */
+  /** When the deploy was offered to this host, by this host's wall clock. */
   atMs: z.number(),
-  /** True for a rollback. The databases then stay as they are. */
+  /** True for a rollback, which leaves the running databases unchanged. */
   keepsDatabases: z.boolean().optional(),
-  /** The release whose databases run from now on, because their images have written the files. */
+  /**
+   * The release whose databases must run from now on, because that release's images wrote the data
+   * files.
+   */
   databases: Id.optional(),
-  /** True if it only runs databases during a build. It never becomes complete. */
+  /** True if the deploy only exists to run databases during a build. Such a deploy never completes. */
   isForBuild: z.boolean().optional(),
-  /** True if a rollback has left this release. */
+  /** True if this release was rolled back. */
   isLeft: z.boolean().optional(),
 })
 export type Deploy = z.output<typeof Deploy>
@@ -47,7 +66,10 @@ export type Deploy = z.output<typeof Deploy>
 export const BUILD_LINES_MAX = 15
 const shortText = z.string().transform(text => text.slice(0, 200))
 
-/** A build, as `muster deploy` tells the balancers of it. Its secrets are masked. */
+/**
+ * The progress of a build, as `muster deploy` reports it to the load balancers. Secrets in it are
+ * masked.
+ */
 export const BuildProgress = z.object({
   id: shortText,
   commit: shortText,
@@ -59,13 +81,16 @@ export const BuildProgress = z.object({
 })
 export type BuildProgress = z.output<typeof BuildProgress>
 
-/** The content of `public-ips.json`: this host's addresses for visitors, as the last deploy has confirmed them. */
+/**
+ * The contents of `public-ips.json`: the addresses at which clients reach this host, as confirmed by
+ * the last deploy.
+ */
 export const PublicIps = z.object({
   ips: z
     .array(z.union([z.ipv4(), z.ipv6()]))
     .min(1)
     .max(2),
-  /** The application whose file has them as `public_ip`. */
+  /** The application whose `muster.yaml` sets these addresses with `public_ip`. */
   writtenIn: z.string().regex(APPLICATION_NAME).optional(),
 })
 export type PublicIps = z.output<typeof PublicIps>
@@ -74,18 +99,18 @@ export function publicIpsFileOf(stateDir: string): string {
   return `${stateDir}/public-ips.json`
 }
 
-/** The content of `state.json`. */
+/** The contents of `state.json`. */
 export const SavedApplication = z.object({
-  /** The last complete deploys that this host has, newest first. Each release is listed once. */
+  /** The most recent completed deploys on this host, newest first. Each release is listed only once. */
   complete: z.array(Deploy),
-  /** The deploys that root has offered, and that are neither complete nor withdrawn. */
+  /** The deploys that root has offered, and that haven't completed or been withdrawn yet. */
   offers: z.array(Deploy),
-  /** The release whose databases run. A rollback does not change it. */
+  /** The release that the running databases belong to. A rollback normally doesn't change it. */
   databases: Id.optional(),
 })
 export type SavedApplication = z.output<typeof SavedApplication>
 
-/** A service as an application's file declares it. */
+/** A service as it is declared in `muster.yaml`. */
 export interface DeclaredService {
   readonly name: string
   readonly build: string | DockerBuild | undefined
@@ -97,9 +122,12 @@ export interface DeclaredService {
   readonly publicData?: readonly string[] | undefined
   readonly executableData?: readonly string[] | undefined
   readonly secrets?: Readonly<Record<string, string>> | undefined
-  /** True if it mounts its files of settings from a part of its own, so that other commits do not restart it. */
+  /**
+   * True if the service mounts its configuration files from a separate part of the release, so that
+   * unrelated commits don't restart it.
+   */
   readonly hasSettingsPart?: true | undefined
-  /** The settings that a host's own file also takes. */
+  /** The service settings that are also valid in the agent's configuration. */
   readonly settings: WrittenService
 }
 
@@ -110,13 +138,19 @@ export interface DockerBuild {
   readonly args: Readonly<Record<string, string>>
 }
 
-/** A service as one host runs it. It also has the volumes that it uses and, if it is a process, the path of its writable layer. */
+/**
+ * A service as it runs on one host. In addition to the declared settings, it has the volumes that it
+ * mounts and, for a process, the path of its writable layer.
+ */
 export type ReleasedService = WrittenService & {
   readonly mounts?: readonly DataMount[]
   readonly writable_layer?: string
 }
 
-/** The sections of a file besides `services`. The type names the keys that a deploy reads. */
+/**
+ * The sections of a `muster.yaml` other than `services`. Only the keys that a deploy reads are declared
+ * here.
+ */
 export interface Sections {
   readonly [key: string]: unknown
   readonly balancer?: WrittenBalancer | undefined
@@ -135,46 +169,61 @@ export interface WrittenPool {
   readonly domains?: string | readonly string[]
 }
 
-/** Keeps a map as it was written, because its digest depends on the order of its keys. `config` and `deploy/protocol` check the content. */
+/**
+ * A schema that passes an object through unchanged, because the object's digest depends on the order of
+ * its keys. `config` and `deploy/protocol` validate the contents.
+ */
 const asWritten = <T>() => z.custom<T>(value => typeof value === 'object' && value !== null)
 
-/** All that a rollback needs to make a release again for other hosts. */
+/** Everything that a rollback needs to recreate a release for other hosts. */
 export const Origin = z.object({
   salt: z.string(),
-  /** The salt for the names of the files in `secrets`. It outlasts a clean start, which must not change a database. */
+  /**
+   * The salt for the names of the files in `secrets`. It is kept even after a clean start, because new
+   * file names would change a database's settings.
+   */
   fileSalt: z.string().optional(),
-  /** The digest of the code, as the repository has it. */
+  /** The digest of the source code as it is in the repository. */
   code: z.string(),
-  /** The commit that has first brought this code. A later commit with the same code restarts nothing. */
+  /**
+   * The first commit that had this code. Keeping it means that a later commit with the same code
+   * doesn't restart anything.
+   */
   commit: z
     .string()
     .regex(/^[\w-]{1,80}$/)
     .optional(),
-  /** The packages of apt, and the runtimes. */
+  /** The apt packages and language runtimes that the release needs. */
   packages: z.array(z.string().regex(/^[a-z0-9][a-z0-9+.-]+$/)),
-  /** The languages that mise has installed for the build, and the versions that it was asked for. */
+  /** The languages that mise installed for the build, each with the version that was requested. */
   downloads: z.partialRecord(z.enum(['python', 'ruby', 'go', 'java']), z.string()).optional(),
-  /** The trees of all hosts, by their part and by the kind of host that they fit. */
+  /**
+   * The names of the trees on all hosts, keyed by the part of the release and the kind of host that the
+   * tree is for.
+   */
   trees: z.record(z.string(), TreeName),
-  /** The sections that this host gets, as they were written. */
+  /** The sections of `muster.yaml` that apply to this host, exactly as they were written. */
   sections: asWritten<Sections>(),
-  /** The values in these settings that have come from variables, or from an `env_file`. */
+  /** The values in these settings that came from environment variables or an `env_file`. */
   secrets: z.array(z.string()).optional(),
-  /** The port of its host for each container that other services reach by name. */
+  /** The host port of each container that other services reach by name. */
   ports: z.record(z.string(), z.int().min(1).max(65_535)).optional(),
   services: z.array(
     z.object({
       name: z.string(),
-      /** Undefined for all hosts. */
+      /** The hosts that run the service. Undefined if it runs on all hosts. */
       hosts: z.array(z.string()).optional(),
       digest: z.string(),
-      /** True if it writes to a volume, or has `data`. */
+      /** True if the service writes to a volume or has a `data` setting. */
       hasVolumes: z.boolean().optional(),
-      /** True if other services reach it by name. */
+      /** True if other services reach this service by name. */
       hasAddress: z.boolean().optional(),
-      /** The names in its `env`. */
+      /** The names of the environment variables in the service's `env`. */
       variables: z.array(z.string()).optional(),
-      /** The service as it was written. If this host does not run it, its settings have only `pool`. */
+      /**
+       * The service as it is declared in `muster.yaml`. If this host doesn't run the service, its
+       * `settings` contain only `pool`.
+       */
       written: asWritten<DeclaredService>(),
     }),
   ),
@@ -183,27 +232,36 @@ export type Origin = z.output<typeof Origin>
 
 const paths = z.array(z.string()).readonly()
 
-/** A place with data on one host: a volume of the engine, a path of the host, or `DATA_DIR`. */
+/** A location on one host that holds data: a Docker volume, a bind mount, or `DATA_DIR`. */
 export const Volume = z.object({
-  /** The name in the application's file. */
+  /** The volume's name in `muster.yaml`. */
   name: z.string().regex(/^(\w[\w.-]*|\/[^:]*)$/),
-  /** The label of its host. */
+  /** The label of the host that has the volume. */
   host: z.string(),
-  /** The host's address in the cluster. It stays if the label changes. */
+  /** The host's address in the cluster, which still identifies the host if its label changes. */
   ip: z.string().optional(),
-  /** Rises when a volume with this name begins anew or elsewhere, and with each consent of the operator. */
+  /**
+   * Increases when a volume with this name is recreated or created on another host, and each time the
+   * operator consents to a change of the volume.
+   */
   generation: z
     .int()
     .min(1)
     .max(2 ** 40),
-  /** The consent for the restore or import that has just filled it. The deploy that starts the application drops it. */
+  /**
+   * The consent token of the restore or import that just filled the volume. The deploy that then starts
+   * the application removes it.
+   */
   filledBy: z.string().optional(),
   users: z.array(
     z.object({
       service: z.string(),
-      /** Its paths in the container, or the paths in `data`. */
+      /**
+       * The volume's mount points in the service's container, or the paths in the service's `data`
+       * setting.
+       */
       paths,
-      /** `PGDATA`, if it is none of these paths. */
+      /** The value of `PGDATA`, unless it is one of `paths`. */
       pgData: z.string().optional(),
       isDatabase: z.boolean().optional(),
       publicData: paths.optional(),
@@ -213,19 +271,22 @@ export const Volume = z.object({
 })
 export type Volume = z.output<typeof Volume>
 
-/** The content of `volumes.json`: all volumes that the application has had, on any host. */
+/** The contents of `volumes.json`: every volume that the application has ever had, on any host. */
 export const VolumeTable = z.object({
-  /** The number of the last complete deploy with services. */
+  /** The number of the last completed deploy that had services. */
   deploy: z.int(),
   domains: z.array(z.string()),
-  /** Each has the number of the last deploy that has used it. */
+  /** The volumes, each with the number of the last deploy that used it. */
   volumes: z.array(Volume.extend({ deploy: z.int() })),
 })
 export type VolumeTable = z.output<typeof VolumeTable>
 
-/** The data that one replica has written outside of its volumes. */
+/** The data that one replica wrote outside its volumes. */
 export const WrittenFiles = z.object({
-  /** Such as `web.2`, or `PROCESSES`. */
+  /**
+   * The replica's name, such as `web.2`, or the constant `PROCESSES` for all of the application's
+   * processes.
+   */
   replica: z.string(),
   paths: z.array(
     z.object({
@@ -235,31 +296,42 @@ export const WrittenFiles = z.object({
       kind: z.enum(['file', 'folder', 'volume']),
     }),
   ),
-  /** The reason why nobody knows its files. */
+  /** The reason why the replica's files couldn't be listed. */
   problem: z.string().optional(),
 })
 export type WrittenFiles = z.output<typeof WrittenFiles>
 
-/** The content of `releases/ID.json`: this host's part of a release. It has secrets. Only a part that lacks something is ever replaced. */
+/**
+ * The contents of `releases/ID.json`, which is this host's part of a release and contains secrets. The
+ * file is only ever replaced if it is incomplete (see `isPartial`).
+ */
 export const Release = z.object({
   /** The trees that this host needs. */
   trees: z.array(TreeName).optional(),
-  /** The trees that it would need to take over from the host whose backups it keeps. */
+  /** The trees that this host would need in order to take over from the host whose backups it keeps. */
   standbyTrees: z.array(TreeName).optional(),
-  /** The id of the writable layer of its processes. */
+  /** The ID of the writable layer that the release's processes use. */
   writableLayer: Id.optional(),
-  /** The files and folders in the code that are links into `DATA_DIR`. Undefined if no process here has `data`. */
+  /**
+   * The files and directories in the code that are symlinks into `DATA_DIR`. Undefined if no process on
+   * this host has a `data` setting.
+   */
   dataPaths: z.array(z.string()).optional(),
-  /** The values in the `secrets` of its containers, by the names of their files. */
+  /** The values of the containers' `secrets`, keyed by file name. */
   secretFiles: z.record(z.hex(), z.string()).optional(),
   origin: Origin.optional(),
-  /** The volumes that it uses, on all hosts. */
+  /** The volumes that the release uses, on all hosts. */
   volumes: z.array(Volume).optional(),
-  /** The address in the cluster of each host of the application, by its name in the application's file. */
+  /**
+   * The cluster address of each of the application's hosts, keyed by the host's label in `muster.yaml`.
+   */
   hosts: z.record(z.string(), z.string()).optional(),
-  /** The addresses of those hosts that the application wants as balancers. */
+  /** The addresses of the hosts that the application designates as load balancers. */
   balancers: z.array(z.string()).optional(),
-  /** The services and settings that only the application's own deploy can bring. Another one has copied the rest here. */
+  /**
+   * The services and settings that are missing because another application's deploy copied this release
+   * to the host. Only a deploy of this application can add them.
+   */
   lacks: z.array(z.string().max(100)).max(200).optional(),
   /** The services that run a pulled image and write to a volume. */
   databases: z.array(z.string()),
@@ -271,14 +343,17 @@ export const Release = z.object({
 })
 export type Release = z.output<typeof Release>
 
-/** True if a host's part of a release must be replaced by a complete one. */
+/** Returns true if a host's copy of a release is incomplete and must be replaced. */
 export function isPartial(release: Release | null | undefined, isBalancer: boolean): boolean {
   return (
     release?.lacks !== undefined || (isBalancer && release?.origin !== undefined && !hasRoutes(release))
   )
 }
 
-/** True if a host was a balancer when it got this part. No other part has the passwords and protections of the pools. */
+/**
+ * Returns true if this copy of the release was made for a load balancer. Only such a copy contains the
+ * passwords and protections of the pools.
+ */
 export function hasRoutes(release: Release | null | undefined): boolean {
   return release?.settings.balancer !== undefined
 }
@@ -291,20 +366,26 @@ export function pathsOf(stateDir: string, application: string) {
     state: `${folder}/state.json`,
     salt: `${folder}/salt`,
     volumes: `${folder}/volumes.json`,
-    /** Only root can enter it. */
+    /** The directory for backups, which only root can access. */
     backups: `${folder}/backups`,
     repository: `${folder}/backups/restic`,
-    /** Has the number of a complete deploy whose services must not run here, because a restore has taken their data. */
+    /**
+     * A file with the number of a completed deploy whose services must not run on this host, because a
+     * restore has taken over their data.
+     */
     fence: `${folder}/fence`,
-    /** Empty, except for a process: it sees `app/`, `home/` and `tmp/` of its writable layer here. */
+    /**
+     * A directory that is empty on the host. Each process sees the `app/`, `home/` and `tmp/`
+     * directories of its writable layer here.
+     */
     current: `${folder}/current`,
     releases: `${folder}/releases`,
-    /** Has the `secretFiles` of the releases. Only root can enter it. */
+    /** The directory with the `secretFiles` of the releases, which only root can access. */
     secrets: `${folder}/secrets`,
     trees: `${folder}/trees`,
     layers: `${folder}/layers`,
     release: (id: string) => `${folder}/releases/${id}.json`,
-    /** Has `files/`, and `list.json` with their hashes. */
+    /** A tree's directory. It contains `files/`, and `list.json` with the hashes of those files. */
     tree: (name: string) => `${folder}/trees/${name}`,
     layer: (id: string) => `${folder}/layers/${id}`,
   }
@@ -315,8 +396,9 @@ export function applicationsFolderOf(stateDir: string): string {
 }
 
 /**
- * Returns the path of the file that exists while an application's workers may run. It is gone after a boot
- * or a stop. Then they wait until the agent knows that it has missed no deploy.
+ * Returns the path of the marker file that exists while an application's workers may run. The file is
+ * gone after a reboot or after the agent was stopped. The workers then wait until the agent knows that
+ * it hasn't missed a deploy.
  */
 export function workersFileOf(runDir: string, application: string): string {
   return `${runDir}/${application}.workers`
@@ -331,5 +413,5 @@ export function buildUserOf(application: string): string {
   return `mbuild-${application}`
 }
 
-/** The id of the release without services, which `muster deploy --remove` activates. */
+/** The ID of the special release that has no services. `muster deploy --remove` activates it. */
 export const EMPTY_RELEASE = '0'.repeat(12)

@@ -2,9 +2,12 @@
 import { type AlertTypes, say, shell, USUAL_START_MS } from '../../base/tools/index.ts'
 
 export type ApplicationAlert =
-  /** The cluster has completed a deploy that this host does not have. */
+  /** The cluster completed a deploy that this host missed. */
   | { readonly code: 'release-outdated'; readonly application: string; readonly release: string }
-  /** Another host has the newer generation of a volume. `fenced`: a restore has stopped the writers here first. */
+  /**
+   * Another host has a newer generation of a volume. The code is `fenced` if a restore first stopped
+   * the services that write to the volume on this host.
+   */
   | { readonly code: 'fenced' | 'copies-differ'; readonly application: string }
   /** The release that should run cannot be activated. */
   | { readonly code: 'release-not-applied'; readonly application: string; readonly problem: string }
@@ -52,8 +55,9 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
 }
 
 /**
- * Says how a host gets the deploy that it has missed. It has no command to copy: a host does not know
- * whether that needs `-f staging.yaml`, and the command without it would deploy to production.
+ * Returns advice on how to bring a host that missed a deploy up to date. It deliberately has no command
+ * to copy, because the host doesn't know whether the command needs an option such as `-f staging.yaml`,
+ * and without that option it would deploy to production.
  */
 export function deployAgain(application: string): string {
   return say`Repeat the last deploy of ${application}, without --skip`

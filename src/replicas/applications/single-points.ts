@@ -1,4 +1,7 @@
-/** Says what the loss of one host would cost. That is no fault: one host is a fair choice. Pure. */
+/**
+ * Describes what would be lost if a single host failed. This isn't reported as a fault, because running
+ * on one host is a legitimate choice. This file is pure.
+ */
 import { formatCount, groupBy, hostOf, joinNames } from '../../base/tools/index.ts'
 import type { VolumeReport } from '../../cluster/api/index.ts'
 import type { Release } from './schema.ts'
@@ -23,9 +26,9 @@ const EFFECTS = {
 }
 
 /**
- * Returns one line for each single point of failure of these applications.
+ * Describes the single points of failure of these applications, with one line per host.
  * @param releases maps each application to its active release
- * @param hasFailover true if the balancers share an address, or have a hook
+ * @param hasFailover true if the load balancers have a virtual IP or a failover hook
  */
 export function singlePointsOf(
   releases: ReadonlyMap<string, Release>,

@@ -1,4 +1,4 @@
-/** Says on which hosts the requests of an application depend. Pure. */
+/** Determines which hosts an application's requests depend on. This file is pure. */
 import { groupBy } from '../../base/tools/index.ts'
 import { fullNameOf } from '../../cluster/tags/tags.ts'
 import type { Release } from './schema.ts'
@@ -7,14 +7,21 @@ import type { Release } from './schema.ts'
 export interface Topology {
   readonly hosts: readonly string[]
   readonly balancers: readonly string[]
-  /** `backing` has the hosts of the services that others reach by name, such as a database. */
+  /**
+   * The hosts of each pool. `backing` lists the hosts of backing services, which other services reach
+   * by name, such as a database.
+   */
   readonly pools: ReadonlyMap<
     string,
     { readonly hosts: readonly string[]; readonly backing: readonly string[] }
   >
 }
 
-/** Nobody declares which service uses which. So each one needs all backing services, unless it has only static files. */
+/**
+ * Computes the hosts that each of a release's pools depends on. Services don't declare their
+ * dependencies, so every pool is assumed to need all backing services, unless it only serves static
+ * files.
+ */
 export function topologyOf(
   application: string,
   { origin, hosts: ips = {}, balancers = [] }: Release,

@@ -1,4 +1,7 @@
-/** The volumes of an application, and how a host remembers them (docs/decisions/0073). Pure. */
+/**
+ * Determines which volumes an application uses, and maintains each host's table of them
+ * (docs/decisions/0073). This file is pure.
+ */
 import { posix } from 'node:path'
 import { groupBy, splitDomain } from '../../base/tools/index.ts'
 import {
@@ -15,7 +18,10 @@ import { runsDatabase } from './release-set.ts'
 import type { DeclaredService, Release, ReleasedService, Volume, VolumeTable } from './schema.ts'
 
 export const NO_VOLUMES: VolumeTable = { deploy: 0, domains: [], volumes: [] }
-/** A table forgets the oldest unused volumes beyond this number. Their files stay. */
+/**
+ * The maximum number of entries in a volume table. Beyond that, the oldest unused volumes are dropped
+ * from the table, but their files are kept.
+ */
 const VOLUMES_MAX = 1_000
 
 export type VolumeUse = Pick<Volume, 'name' | 'host' | 'users'>
@@ -34,7 +40,10 @@ export function writableMountsOf(service: DeclaredService): DataMount[] {
   return service.data ? [{ volume: DATA_DIR, target: '', isReadOnly: false, engine: 'files' }] : []
 }
 
-/** Returns the service of a release that is a volume's database server, and its engine. */
+/**
+ * Finds the database server that stores its data on a volume. Returns the service and its database
+ * engine, or undefined if the release has no such service.
+ */
 export function serverOn(
   volume: string,
   release: Pick<Release, 'settings'> | undefined,
@@ -46,16 +55,26 @@ export function serverOn(
   return undefined
 }
 
-/** Returns the paths in `data`, as seen from the top of the code. Those in the process's HOME begin with `~/`. */
+/**
+ * Returns the paths in a service's `data` setting, relative to the root of the code. Paths in the
+ * process's home directory begin with `~/`.
+ */
 export function dataPathsOf(service: DeclaredService): string[] {
   return typeof service.data === 'object' ? service.data.map(path => pathInCode(service, path)) : []
 }
 
+/**
+ * Converts a path that is relative to the service's `cwd` to a path relative to the root of the code.
+ * Paths that begin with `~/` are returned unchanged.
+ */
 export function pathInCode({ settings }: DeclaredService, path: string): string {
   return /^~(\/|$)/.test(path) ? path : posix.join(settings.cwd ?? '.', path)
 }
 
-/** Lists the volumes that some services declare. @param services each with the labels of its hosts */
+/**
+ * Lists the volumes that the services declare, with one entry per volume and host.
+ * @param services the services, each with the labels of its hosts
+ */
 export function usesOf(
   services: readonly (DeclaredService & { readonly hosts: readonly string[] })[],
 ): VolumeUse[] {
@@ -72,7 +91,10 @@ export function isSameVolume(a: VolumeUse, b: VolumeUse): boolean {
   return a.name === b.name && a.host === b.host
 }
 
-/** Lists each volume once, in an order that does not depend on the file. */
+/**
+ * Merges the entries that refer to the same volume on the same host. The result is sorted, so that it
+ * doesn't depend on the order in `muster.yaml`.
+ */
 export function joinUses(uses: readonly VolumeUse[]): VolumeUse[] {
   return [...groupBy(uses, ({ name, host }) => `${name} ${host}`)]
     .sort(([a], [b]) => (a < b ? -1 : 1))
@@ -86,7 +108,10 @@ export function joinUses(uses: readonly VolumeUse[]): VolumeUse[] {
     })
 }
 
-/** Adds a complete deploy to a table. A removal changes nothing, so the next deploy must go on with the same volumes. */
+/**
+ * Returns the volume table updated with a completed deploy. Removing the application leaves the table
+ * unchanged, so that the next deploy has to continue with the same volumes.
+ */
 export function withDeploy(
   table: VolumeTable,
   deploy: number,

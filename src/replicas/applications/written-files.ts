@@ -1,29 +1,46 @@
-/** Says which written files the settings of an application name. Pure. */
+/**
+ * Determines which paths an application's settings declare as kept or ephemeral, and suggests settings
+ * for data that was written elsewhere. This file is pure.
+ */
 import { posix } from 'node:path'
 import { isWithin, type NamedPaths, plainPath, type WrittenPath } from '../../host/volumes/index.ts'
 import type { DeclaredService, Release } from './schema.ts'
 import { dataPathsOf, isContainer, pathInCode, writableMountsOf } from './volumes.ts'
 
-/** Stands for all processes in place of a replica or a service, because they share their files. */
+/**
+ * A placeholder for a replica or service name that stands for all of an application's processes,
+ * because they share their files.
+ */
 export const PROCESSES = ''
 
 export const NO_PATHS: NamedPaths = { kept: [], ephemeral: [] }
 
 export type NamedByService = Readonly<Record<string, NamedPaths>>
 
-/** The settings to add to a service in `muster.yaml`, for the data that it wrote outside its volumes. */
+/**
+ * The settings to add to a service in `muster.yaml`, for the data that it wrote outside its volumes.
+ */
 export interface Advice {
   readonly service: string
-  /** The complete new value of `data` or `volumes`. Empty if no volume can keep any of the paths. */
+  /**
+   * The complete new value of `data` or `volumes`. Empty if none of the paths can be kept in a volume.
+   */
   readonly keep: readonly string[]
   /** The complete new value of `ephemeral`. */
   readonly ephemeral: readonly string[]
-  /** The files that no volume can keep where they are: those among a container's code, or in a process's /tmp. */
+  /**
+   * The files that can't be kept in a volume at their current location, because they are mixed in with
+   * a container's code or are in a process's `/tmp`.
+   */
   readonly loose: readonly string[]
   readonly hasScale: boolean
   readonly isServed: boolean
 }
 
+/**
+ * Returns the paths that each service declares as kept or ephemeral, keyed by service name. All
+ * processes share the key `PROCESSES`.
+ */
 export function namedPathsOf(services: readonly DeclaredService[]): NamedByService {
   const processes = services.filter(service => !isContainer(service))
   const ofContainers = services.filter(isContainer).map(service => [
@@ -53,14 +70,16 @@ export function namedPathsIn(release: Release | undefined): NamedByService {
   return namedPathsOf(release?.origin?.services.map(({ written }) => written) ?? [])
 }
 
-/** Returns `web` for `web.2`. */
+/** Returns the service name for a replica name, for example `web` for `web.2`. */
 export function serviceOfReplica(replica: string): string {
   return replica.replace(/\.\d+$/, '')
 }
 
 /**
+ * Suggests the settings that would keep, or mark as ephemeral, the paths that a replica wrote to.
  * Returns undefined if the replica's service is no longer in `services`.
- * @param running the services on the replica's host. Any of the processes may have written the files
+ * @param running the names of the services on the replica's host. Any of the processes may have written
+ *   the files, so this helps to choose the most likely service.
  */
 export function adviceFor(
   services: readonly DeclaredService[],
@@ -96,7 +115,10 @@ export function adviceFor(
   }
 }
 
-/** Gives each path a new volume. Two paths that shared one would see each other's files. */
+/**
+ * Returns a `volumes` entry with a new volume for each path. Paths can't share a volume, because they
+ * would see each other's files.
+ */
 function mountsFor(
   services: readonly DeclaredService[],
   service: string,
@@ -113,7 +135,10 @@ function mountsFor(
   })
 }
 
-/** Returns the name under which the files that a replica wrote outside its volumes are listed among the snapshots. */
+/**
+ * Returns the pseudo-volume name for snapshots of the files that a replica wrote outside its volumes,
+ * such as `written:web.2`.
+ */
 export function writtenVolumeOf(replica: string): string {
   return `written:${replica === PROCESSES ? 'processes' : replica}`
 }
@@ -122,7 +147,10 @@ export function isWrittenVolume(name: string): boolean {
   return name.startsWith('written:')
 }
 
-/** Formats a list for `muster.yaml`. An application chooses the names of its files, so unusual ones are quoted. */
+/**
+ * Formats a list as YAML for `muster.yaml`. Unusual items are quoted, because they can be arbitrary
+ * file names that the application chose.
+ */
 export function yamlList(items: readonly string[]): string {
   return `[${items.map(item => (/^[a-z./][\w./:-]*\w$/i.test(item) ? item : JSON.stringify(item))).join(', ')}]`
 }

@@ -48,7 +48,10 @@ export function findReplicas(all: readonly Replicas[], name: string | undefined)
   return all.find(replicas => replicas.name === name) ?? (inPool.length === 1 ? inPool[0] : undefined)
 }
 
-/** Returns the replicas that `findReplicas` finds. @throws NotFoundError if it finds none */
+/**
+ * Finds a service's replicas by the name of the service or its pool.
+ * @throws NotFoundError if no scaled service has that name
+ */
 export function requireReplicas(
   all: readonly Replicas[],
   name: string,
@@ -78,7 +81,8 @@ async function runAndRecord(request: ScaleRequest, deps: CommandDeps) {
     if (number !== undefined) deps.state.assertCanWrite()
     const replicas = requireReplicas(await deps.overview.ask(service), service, deps)
     assertAllowed(replicas, request)
-    deps.eventLog.append({ ...record, outcome: 'done' }) // before the records of its effects
+    // Logged first, so that it precedes the records of its effects.
+    deps.eventLog.append({ ...record, outcome: 'done' })
     await deps.overrides.set(replicas.name, number)
     return { name: replicas.name, number }
   } catch (failure) {
@@ -88,7 +92,11 @@ async function runAndRecord(request: ScaleRequest, deps: CommandDeps) {
   }
 }
 
-/** @throws RefusedError */
+/**
+ * Rejects a replica count that would be unsafe.
+ * @throws RefusedError if a pool would be scaled to 0 without `force`, or if the count exceeds the
+ *   `scale.max` that the load balancers set for the pool
+ */
 function assertAllowed(
   { name, pool, max, hosts, lostHosts }: Replicas,
   { number, force }: ScaleRequest,
@@ -97,7 +105,8 @@ function assertAllowed(
     throw new RefusedError(
       say`with 0 replicas, pool ${pool} cannot answer requests, and will not scale back up automatically; nothing was changed. To do it anyway: ${shell`muster scale ${name} 0 --force`}`,
     )
-  // Each member can set a number, but only a balancer's own file may decide what its command costs.
+  // Any member can set a replica count, but only a load balancer's own configuration may decide how
+  // much its scale command can cost. So enforce `max` if no host runs the replicas itself.
   if (number !== undefined && number > max && hosts.length + lostHosts.length === 0)
     throw new RefusedError(
       say`${number} is above balancer.pools.${name}.scale.max, which is ${max}; nothing was changed. Raise that setting on the load balancers first`,

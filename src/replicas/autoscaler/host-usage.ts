@@ -9,7 +9,7 @@ interface UsageDeps {
   readonly supervisor: Pick<Supervisor, 'services'>
   /** Returns the services of the active configuration. */
   readonly specs: () => readonly ServiceSpec[]
-  /** Returns the pids of each service, by its name. This reads all of /proc. */
+  /** Returns the process IDs of each service, keyed by service name. This reads all of /proc. */
   readonly findProcesses: (services: readonly ServiceStatus[]) => Promise<Map<string, number[]>>
 }
 
@@ -19,21 +19,23 @@ interface Replica {
   readonly times: CpuTimes
 }
 
-/** The serving replicas of a service at one moment. */
+/** A snapshot of the CPU times of a service's serving replicas. */
 interface Sample {
   readonly atMs: number
   readonly searchedAtMs: number
-  /** The measured replicas, by the id of their instance. */
+  /** The measured replicas, keyed by instance ID. */
   readonly replicas: ReadonlyMap<string, Replica>
 }
 
 type Measurement = Omit<ReplicaUsage, 'downAfterMs' | 'concurrency'>
 
-/** The time for which a measurement is cached. All balancers that ask within it get the same response. */
+/**
+ * How long a measurement is cached. All load balancers that ask during this time get the same response.
+ */
 const SHARED_MS = 1_500
 /**
- * The maximum age of the sample that a measurement is compared with. A mean over a longer time would
- * hide that traffic has just begun.
+ * The maximum age of the previous sample for it to be used as the baseline of a measurement. An average
+ * over a longer period would hide traffic that has only just started.
  */
 const SAMPLE_AGE_MS_MAX = 6_000
 /**
@@ -42,10 +44,10 @@ const SAMPLE_AGE_MS_MAX = 6_000
  */
 const SEARCH_EVERY_MS = 15_000
 
-/** Measures the load of this host's replicas when a balancer asks for it. Does nothing otherwise. */
+/** Measures the load on this host's replicas. It only does so when a load balancer asks. */
 export class HostUsage {
   readonly #deps: UsageDeps
-  /** The last sample of each service, by its name. */
+  /** The last sample of each service, keyed by service name. */
   readonly #samples = new Map<string, Sample>()
   readonly #shared = new Map<
     string,
@@ -56,7 +58,10 @@ export class HostUsage {
     this.#deps = deps
   }
 
-  /** @throws NotFoundError */
+  /**
+   * Returns the current load on a service's replicas, together with its scaling settings.
+   * @throws NotFoundError if the service has no `scale` setting on this host
+   */
   answer(request: RequestOf<'GET /internal/usage'>): Promise<ReplicaUsage> {
     const { clock, specs } = this.#deps
     const scaleOf = (service: string) => specs().find(({ name }) => name === service)?.scale
@@ -86,7 +91,8 @@ export class HostUsage {
     const now = await this.#sample(serving, before)
     this.#samples.set(service, now)
     const elapsedMs = now.atMs - (before?.atMs ?? now.atMs)
-    // Containers that this agent cannot see count as idle. Then `doctor` asks for `concurrency`.
+    // Containers whose processes this agent can't see count as idle. In that case, `muster doctor`
+    // advises setting `concurrency`.
     const loads = [...now.replicas].flatMap(([id, replica]) => {
       const earlier = before?.replicas.get(id)?.times
       const isKnown = earlier !== undefined && elapsedMs <= SAMPLE_AGE_MS_MAX
@@ -123,7 +129,8 @@ export class HostUsage {
       return { status, pids, limit: pids[0] === undefined ? undefined : readLimit(pids[0]) }
     })
     const replicas = limited.map(({ status, pids, limit }) => {
-      // A limit that replicas share is the size of their host. It shows as a wait.
+      // Only use a CPU limit that applies to this replica alone. A limit that several replicas share is
+      // effectively the size of their host, and shows up as CPU wait time.
       const isOwn = limited.filter(other => other.limit?.cgroup === limit?.cgroup).length === 1
       const cores = status.spec.cpus ?? (isOwn ? limit?.cores : undefined) ?? 1
       return [idOf(status), { pids, cores, times: readTimes(pids) }] as const
@@ -133,16 +140,17 @@ export class HostUsage {
 }
 
 /**
- * Returns a replica's load, from 0 to 1, in two parts: CPU use and CPU wait. The wait is part of the
- * load, because on a busy host even a fully loaded replica never gets all its cores.
+ * Computes a replica's load, from 0 to 1, split into CPU use and CPU wait. Waiting counts as load
+ * because, on a busy host, even a fully loaded replica never gets all of its cores.
  */
 export function loadOf({ cores, times }: Omit<Replica, 'pids'>, earlier: CpuTimes, elapsedMs: number) {
   const run = Math.max(0, times.runMs - earlier.runMs) / elapsedMs
-  // Threads wait at the same time, so their waits do not add up.
+  // Threads wait concurrently, so use the longest wait rather than the sum.
   const waitsMs = [...times.waitsMs].map(([thread, ms]) => ms - (earlier.waitsMs.get(thread) ?? ms))
   const wait = Math.max(0, ...waitsMs) / elapsedMs
   const cpu = Math.min(1, run / cores)
-  // Below one core, the replica also waits for its own limit. `cpu` has that time already.
+  // A replica that is limited to less than one core also waits because of its own limit. `cpu` already
+  // includes that time, so don't count it twice.
   const busy = Math.min(1, run / Math.max(1, cores) + wait)
   return { cpu, cpuWait: Math.max(0, busy - cpu) }
 }

@@ -1,7 +1,7 @@
 /**
- * autoscaler: says how many replicas the traffic needs, or an operator wants. The number rises at once
- * and falls slowly. It stops rising when more replicas do not help. The scaling rule is pure, and the
- * simulator runs it, too.
+ * Determines the desired number of replicas, either from the traffic or from a count that an operator
+ * has set. The number rises immediately and falls slowly, and it stops rising when more replicas don't
+ * help. The scaling rule is pure, so the simulator runs it too.
  */
 export type { Demand, DemandReason, DemandAlert } from './responses.ts'
 export { HostUsage } from './host-usage.ts'

@@ -6,7 +6,10 @@ import type { SerfMember } from '../../gossip/serf/index.ts'
 import { Overrides } from './overrides.ts'
 import { recordTags } from '../../../test/simulator/record-tags.ts'
 
-/** Starts a host of `web` with the number 8. `other` is the only other member. */
+/**
+ * Starts a host that runs `web`, with the replica count manually set to 8. `other` is the only other
+ * member.
+ */
 async function startHost() {
   const cluster = await StateCluster.start(1, seededRandom(1))
   const state = (cluster.nodes[0] as StateNode).agent?.state as SharedState

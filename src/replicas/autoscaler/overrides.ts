@@ -7,8 +7,9 @@ import type { ServiceSpec } from '../../host/supervisor/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 
 /**
- * When `scale` is removed from a service or pool on this node, the node watches the other members for
- * this long. If they all remove it too, the number from `muster scale` is deleted.
+ * How long this node watches the other members after `scale` was removed from one of its services or
+ * pools. If all of them remove `scale` within this time, the count that was set with `muster scale` is
+ * deleted.
  */
 const REMOVAL_MS = 60_000
 
@@ -18,18 +19,24 @@ interface OverridesDeps {
   readonly state: SharedState
 }
 
-/** The numbers that operators have set with `muster scale`. They are a table of the shared state. */
+/**
+ * The replica counts that operators have set with `muster scale`. They are stored in a table of the
+ * shared state.
+ */
 export class Overrides {
   readonly #deps: OverridesDeps
   readonly #table: Table<number>
   #ownNames: readonly string[]
   /**
-   * The services and pools whose `scale` was removed on this node, each with the end of its
-   * `REMOVAL_MS`.
+   * The services and pools whose `scale` was removed on this node, each with the time at which its
+   * `REMOVAL_MS` period ends.
    */
   readonly #removedUntilMs = new Map<string, number>()
 
-  /** @param ownNames see `scaledNamesIn` */
+  /**
+   * @param ownNames the services and pools that have `scale` on this node, as returned by
+   *   `scaledNamesIn`
+   */
   constructor(ownNames: readonly string[], deps: OverridesDeps, scope: Scope) {
     this.#ownNames = ownNames
     this.#deps = deps
@@ -37,24 +44,28 @@ export class Overrides {
     scope.defer(deps.serf.onChange(() => this.#forgetRemoved()))
   }
 
-  /** Returns the number that is set by hand for a service, or for a pool with `scale`. */
+  /** Returns the manually set replica count of a service or pool, or undefined if there is none. */
   get(name: string): number | undefined {
     return this.#table.get(name)?.value
   }
 
-  /** @returns a function that removes the listener */
+  /** Calls the listener whenever a count changes. Returns a function that removes the listener. */
   onChange(listener: () => void): () => void {
     return this.#table.onChange(() => listener())
   }
 
-  /** @param number undefined for `--auto` @throws the errors of `Table.set` */
+  /**
+   * Sets the manual replica count of a service or pool.
+   * @param number the count, or undefined to return to autoscaling (`--auto`)
+   * @throws any error from `Table.set`
+   */
   set(name: string, number: number | undefined): Promise<void> {
     return number === undefined ? this.#table.delete(name) : this.#table.set(name, number)
   }
 
   /**
-   * Sets the names of the services and pools that have `scale` on this node. A number from
-   * `muster scale` is deleted when no member has `scale` for its name any more.
+   * Sets the names of the services and pools that have `scale` on this node. A count from
+   * `muster scale` is deleted once no member has `scale` for that name anymore.
    */
   configure(ownNames: readonly string[]): void {
     const untilMs = this.#deps.clock.nowMs() + REMOVAL_MS
@@ -76,7 +87,8 @@ export class Overrides {
     const { serf } = this.#deps
     const others = serf.members().filter(member => member.name !== serf.local().name)
     return others.map(peerOf).some(({ locals, balancer }) => {
-      // A balancer wants replicas also for the pool of a service. That wish ends with the service's hosts.
+      // A load balancer also announces a desired count for a service's pool, but only as long as some
+      // host still scales the service.
       return locals.has(name) || balancer?.wanted.has(name) === true
     })
   }

@@ -9,20 +9,20 @@ interface OverviewDeps {
   readonly serf: Pick<Serf, 'members' | 'local'>
   readonly peers: Pick<PeerRequests, 'askEach'>
   readonly overrides: Pick<Overrides, 'get'>
-  /** Undefined if this node is no balancer. */
+  /** Undefined if this node isn't a load balancer. */
   readonly demands: (() => readonly Demand[]) | undefined
   readonly problems: () => readonly Problem[]
 }
 
-/** The reason why this host starts no replica of a service. */
+/** The reason why this host can't start a replica of a service. */
 interface Problem {
   readonly service: string
   readonly detail?: string | undefined
 }
 
 /**
- * The timeout for other agents' responses. It is short, because a person waits, and the tags have the
- * numbers anyway.
+ * The timeout for responses from other agents. It is short because a user is waiting, and because the
+ * replica counts are available from the tags anyway.
  */
 const RESPONSE_MS_MAX = 1_500
 
@@ -37,22 +37,25 @@ export class Overview {
     this.#deps = deps
   }
 
-  /** Returns this node's demands and start problems, for other agents. The tags lack these details. */
+  /**
+   * Returns this node's replica demands and start problems, for other agents. These details aren't
+   * included in the tags.
+   */
   own(): OwnScale {
     const { demands, problems } = this.#deps
     const details = problems().flatMap(({ service, detail }) => (detail ? { service, detail } : []))
     return { demands: demands?.() ?? [], problems: details }
   }
 
-  /** Returns what this node knows without asking others. */
+  /** Lists the replicas of all scaled services, using only what this node already knows. */
   known(): Replicas[] {
     return replicasIn(this.#sources())
   }
 
   /**
-   * Like `known`, but also asks the balancers for their traffic, and asks hosts why their starts fail.
-   * Never throws.
-   * @param name the service or pool to ask about. Default: all
+   * Like `known`, but also asks the load balancers about their traffic, and asks hosts why their
+   * replicas fail to start. Never throws.
+   * @param name the service or pool to ask about. Defaults to all of them.
    */
   async ask(name = ''): Promise<Replicas[]> {
     const options = { timeoutMs: RESPONSE_MS_MAX, purpose: 'scale' } as const
@@ -83,7 +86,10 @@ export class Overview {
     }
   }
 
-  /** Returns the hosts whose starts fail. If this node is not a balancer, also returns the balancers. */
+  /**
+   * Returns the hosts on which replicas fail to start. If this node isn't a load balancer, also returns
+   * the load balancers.
+   */
   #nodesToAsk(name: string): string[] {
     const { serf, demands } = this.#deps
     const balancers = this.#sources().members.filter(

@@ -4,7 +4,10 @@ import type { Load, PoolSample, ServerSample } from '../../balancer/metrics/inde
 /** The counts of one pool in one second. */
 export type PoolCounts = Load & { readonly requests: number }
 
-/** Turns the sample of a pool and of its servers into the counts of one second. Denied requests need no server. */
+/**
+ * Converts the samples of a pool and its servers to per-second counts. Denied requests are excluded,
+ * because they never reach a server.
+ */
 export function ownCountsOf(
   pool: PoolSample,
   servers: readonly Pick<ServerSample, 'open' | 'tunnels'>[],
@@ -22,12 +25,13 @@ export function ownCountsOf(
   return {
     requests: Math.max(0, pool.requests - denied) / seconds,
     good: Math.max(0, pool.responses - denied - errors) / seconds,
-    // A request whose client has given up is lost.
+    // A request also counts as lost if its client gave up.
     lost: (errors + pool.clientAborts) / seconds,
     inFlight,
     excess: Math.max(0, inFlight - queued - waiting - working),
     queued,
-    // Old workers get no new requests. What they keep for long are tunnels and streams.
+    // Count the connections of old HAProxy workers as tunnels. Old workers get no new requests, so
+    // whatever stays open for long is a tunnel or a stream.
     tunnels: tunnels + pool.openInOldWorkers,
   }
 }

@@ -1,6 +1,9 @@
-/** The highest numbers of replicas that were needed lately. */
+/** Tracks the highest replica counts that were needed recently. */
 export class Peaks {
-  /** The peaks, oldest first. Each has more replicas than all later ones, so no number appears twice. */
+  /**
+   * The peaks, oldest first. Each peak has more replicas than all later peaks, so no count appears
+   * twice.
+   */
   #peaks: readonly { readonly replicas: number; readonly atMs: number }[] = []
   #nowMs = 0
 
@@ -11,7 +14,7 @@ export class Peaks {
     ]
   }
 
-  /** Lets one second pass, and forgets the peaks that are older than `keptMs`. */
+  /** Advances the time by one second, and drops the peaks that are older than `keptMs`. */
   age(keptMs: number): void {
     this.#nowMs += 1_000
     this.#peaks = this.#peaks.filter(({ atMs }) => this.#nowMs - atMs <= keptMs)

@@ -11,20 +11,26 @@ import type { ScalingAlert } from './sentences.ts'
 /** The maximum age, in seconds, of a host's usage report. */
 const USAGE_SECONDS_MAX = 5
 /**
- * The seconds between two usage requests to the hosts, with and without traffic. Without traffic, only
- * the hosts' settings are of interest. At its `min`, a pool needs those only when the traffic is back.
+ * The interval between usage requests to the hosts, in seconds. Without traffic, the requests are only
+ * needed for the hosts' settings, so they are rarer. They are rarest for a quiet pool that is at its
+ * `min`, because it doesn't need the settings until traffic returns.
  */
 const ASK_SECONDS = { busy: 2, quiet: 30, quietAtMin: 600 }
 /** A pool is quiet after this many seconds without traffic. */
 const QUIET_SECONDS = 10
-/** After this many seconds without traffic, the rule's windows have no trace of it. */
+/**
+ * After this many seconds without traffic, the scaling rule's time windows no longer contain any
+ * traffic.
+ */
 const REST_SECONDS = 30
-/** A host is busy if its replicas wait for a CPU for this share of their time. */
+/**
+ * A host counts as busy if its replicas spend at least this fraction of their time waiting for a CPU.
+ */
 const BUSY_WAIT_SHARE = 0.25
 
 /**
- * Scales one pool on one balancer: collects what the other agents report, and gives it to the rule.
- * Pure.
+ * Scales one pool on one load balancer, by collecting the reports of the other agents and feeding them
+ * to the scaling rule. This class is pure.
  */
 export class PoolScaler {
   pool: ScaledPool
@@ -39,7 +45,10 @@ export class PoolScaler {
   readonly #usages = new Map<string, { readonly usage: ReplicaUsage; readonly at: number }>()
   /** The members whose replica count `takeOver` has already adopted. */
   #known: ReadonlySet<string> = new Set()
-  /** The second in which the pool woke up from zero replicas. Undefined as soon as a server is up. */
+  /**
+   * The second in which the pool started to scale up from zero replicas. Reset to undefined as soon as
+   * a server is up.
+   */
   #wokenAt: number | undefined
 
   constructor(pool: ScaledPool) {
@@ -55,9 +64,12 @@ export class PoolScaler {
   }
 
   /**
-   * True while a pool starts from zero replicas, so that requests should wait for the first replica. A
-   * host reports a failed start after three crashes, or after `ready.timeout`. A command or an
-   * orchestrator reports no failed starts, so the wait ends after `scale.timeout`.
+   * Returns true while a pool is starting from zero replicas, which means that requests should wait for
+   * the first replica.
+   *
+   * The wait ends when a host reports a failed start, which it does after three crashes or after
+   * `ready.timeout`. A scale command or an orchestrator doesn't report failed starts, so in that case
+   * the wait ends after `scale.timeout`.
    */
   isStarting(): boolean {
     const { min, settings, locals } = this.pool
@@ -69,7 +81,10 @@ export class PoolScaler {
     return min === 0 && sumOf(all, 'starting') > 0 && sumOf(all, 'failed') === 0
   }
 
-  /** @param holdMs how long a request can wait for a server */
+  /**
+   * Returns alerts about problems with the pool's scaling settings.
+   * @param holdMs how long a request can wait for a server
+   */
   alerts(holdMs: number): ScalingAlert[] {
     const { name: pool, min, max, conflict } = this.pool
     const hold =
@@ -78,29 +93,30 @@ export class PoolScaler {
   }
 
   /**
-   * Adopts each member's replica count as a recent need, so that a balancer that starts removes no
-   * replica. Each member is adopted only once. Otherwise balancers would keep each other's counts high
-   * for ever.
-   * @param numbers the replica counts, by member
+   * Adopts each member's replica count as if the traffic had recently needed it, so that a newly
+   * started load balancer doesn't remove any replicas. Each member's count is only adopted once,
+   * because the load balancers would otherwise keep each other's counts high forever.
+   * @param numbers the replica counts, keyed by member name
    */
   takeOver(numbers: ReadonlyMap<string, number>): void {
     for (const [member, number] of numbers) if (!this.#known.has(member)) this.raiseTo(number)
     this.#known = new Set([...this.#known, ...numbers.keys()])
   }
 
-  /** Forgets the members that the cluster has forgotten. */
+  /** Forgets the members that aren't in `names`, because they are no longer in the cluster. */
   keepMembers(names: ReadonlySet<string>): void {
     this.#known = new Set([...this.#known].filter(name => names.has(name)))
   }
 
   /**
-   * Scales a pool from zero to one replica at once, because a request waits.
-   * @returns false if the pool was not at zero, or if its `max` is 0
+   * Immediately scales a pool from zero to one replica, because a request is waiting.
+   * @returns false if the pool wasn't at zero, or if its `max` is 0
    */
   wake(): boolean {
     if (this.#advice?.wanted !== 0 || this.pool.max === 0) return false
     this.raiseTo(1)
-    this.#advice = { ...this.#advice, reason: { code: 'woken' } } // the request is not counted yet
+    // The waiting request hasn't been counted as traffic yet.
+    this.#advice = { ...this.#advice, reason: { code: 'woken' } }
     this.#wokenAt = this.#seconds
     return true
   }
@@ -108,7 +124,8 @@ export class PoolScaler {
   hearUsage(byHost: ReadonlyMap<string, ReplicaUsage>): void {
     const { locals } = this.pool
     for (const [host, usage] of byHost) this.#usages.set(host, { usage, at: this.#seconds })
-    // While no host lives, the last settings stay.
+    // Drop the reports of hosts that are gone. If no host is alive, keep the reports so that the last
+    // known settings still apply.
     for (const host of this.#usages.keys())
       if (locals.size > 0 && !locals.has(host)) this.#usages.delete(host)
   }
@@ -125,8 +142,9 @@ export class PoolScaler {
   }
 
   /**
-   * Call it instead of `step` for a second without traffic and without a deploy.
-   * @returns false if the rule must run all the same. It need not for a pool that has long been at its `min`
+   * Tries to skip the scaling rule for a second without traffic or a deploy. That is possible if the
+   * pool has been idle at its `min` for a long time.
+   * @returns false if the second can't be skipped, in which case the caller must call `step`
    */
   skipIdleSecond(ready: number): boolean {
     const { min, max } = this.pool
@@ -141,9 +159,9 @@ export class PoolScaler {
 
   /**
    * Runs the scaling rule for one second.
-   * @param counts the sum of all balancers
-   * @param state.ready the number of servers in traffic
-   * @param state.running the number of running servers, including those whose checks fail
+   * @param counts the counts of all load balancers, added together
+   * @param state.ready the number of servers in rotation
+   * @param state.running the number of running servers, including those whose health checks fail
    */
   step(counts: PoolCounts, state: { ready: number; isDeploying: boolean; running?: number }): void {
     this.#seconds++
@@ -169,7 +187,10 @@ export class PoolScaler {
     if (state.ready > 0 || this.#advice.wanted === 0) this.#wokenAt = undefined
   }
 
-  /** Raises the wanted replicas to this number, as if the traffic had needed so many just now. */
+  /**
+   * Raises the desired replica count to at least `replicas`, as if the traffic had just needed that
+   * many.
+   */
   raiseTo(replicas: number): void {
     const wanted = Math.min(replicas, this.pool.max)
     this.#rule.raiseTo(wanted)
@@ -177,7 +198,10 @@ export class PoolScaler {
       this.#advice = { ...this.#advice, wanted, reason: { code: 'traffic' } }
   }
 
-  /** Merges the settings of the hosts. Where they differ, the value that gives more replicas wins. */
+  /**
+   * Merges the scaling settings of the hosts. Where they differ, the value that results in more
+   * replicas wins.
+   */
   #settings() {
     const { min, max, settings } = this.pool
     const responses = [...this.#usages.values()].map(({ usage }) => usage)
@@ -199,8 +223,8 @@ export function isUsed({ requests, good, lost, inFlight, tunnels }: PoolCounts):
 }
 
 /**
- * Adds up the CPU usage that the hosts report. For the replicas of a host that has not answered, it
- * assumes the average of the measured replicas.
+ * Adds up the CPU usage that the hosts report. The replicas of a host that didn't respond are assumed
+ * to have the average usage of the measured replicas.
  */
 function cpusOf(
   byHost: ReadonlyMap<string, ReplicaUsage>,

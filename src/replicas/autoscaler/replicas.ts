@@ -1,4 +1,7 @@
-/** The replicas of each service and pool with `scale`, as one node sees them. Pure. */
+/**
+ * Computes this node's view of the replicas of each service and pool that has `scale`. This file is
+ * pure.
+ */
 import { count, ifKnown, memoize, say, sumOf } from '../../base/tools/index.ts'
 import { desiredReplicas } from '../placement/index.ts'
 import type { Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
@@ -17,39 +20,46 @@ export interface Replicas {
   readonly why: ScaleReason
   readonly serving: number
   readonly starting: number
-  /** The alive hosts of the service, sorted by name. Empty for a pool with its own `scale`. */
+  /** The service's live hosts, sorted by name. Empty for a pool that has its own `scale` setting. */
   readonly hosts: readonly ReplicaHost[]
-  /** The hosts that have failed, with the local replicas that they announced last. */
+  /** The hosts that have failed, each with the local replicas that it last announced. */
   readonly lostHosts: readonly ReplicaHost[]
-  /** The replicas that the traffic needs, with the reason. Undefined if no balancer has reported it. */
+  /**
+   * The number of replicas that the traffic needs, with the reason. Undefined if no load balancer has
+   * reported it.
+   */
   readonly demand: Demand | undefined
 }
 
 export interface ReplicaHost extends LocalReplicas {
   readonly name: string
-  /** Explains `unschedulable`. It is an error message from the container engine or from a replica. */
+  /** The error message from Docker or from a replica that explains `unschedulable`. */
   readonly detail?: string | undefined
 }
 
 export interface ReplicaSources {
-  /** All members, also this node. */
+  /** All members, including this node. */
   readonly members: readonly Peer[]
   readonly demands: readonly Demand[]
   readonly overrideOf: (name: string) => number | undefined
   readonly detailOf: (host: string, service: string) => string | undefined
 }
 
-/** Only so many balancers count for what people see. A member can invent more. */
+/**
+ * The maximum number of load balancers that are taken into account in reports. The limit is needed
+ * because a malicious member can invent any number of them.
+ */
 const BALANCERS_MAX = 16
 
 const balancersOf = memoize((members: readonly Peer[]) =>
   members.flatMap(({ balancer }) => balancer ?? []),
 )
 
-/** Lists the services and pools with `scale`, by name. */
+/** Lists the replicas of all services and pools that have `scale`, sorted by name. */
 export function replicasIn(sources: ReplicaSources): Replicas[] {
   const members = sources.members.filter(({ status }) => status !== 'left').sort(byName)
-  // A member can invent thousands of members and services, so no service looks at all members.
+  // Index the members by service instead of scanning all members for each service, because a malicious
+  // member can invent thousands of both.
   const services = new Map<string, Peer[]>()
   for (const member of members)
     for (const name of member.locals.keys())
@@ -65,7 +75,10 @@ export function replicasIn(sources: ReplicaSources): Replicas[] {
   ].sort(byName)
 }
 
-/** Returns for example `web: 5 replicas (3 to 12). 140 requests/s need 4.6.` */
+/**
+ * Summarizes a service's replicas and the reason for their number. The text begins like
+ * `web: 5 replicas (3 to 12).`
+ */
 export function replicasSentence({
   name,
   min,
@@ -81,14 +94,19 @@ export function replicasSentence({
   return say`${name}: ${count(desired, 'replica')}${limits}${now}. ${toSentence(why)}.`
 }
 
-/** @param members the hosts of the service. Those of `sources` are the balancers */
+/**
+ * Computes the replicas of one service.
+ * @param members the hosts of the service
+ * @param sources its `members` are only the load balancers
+ */
 function ofService(name: string, members: readonly Peer[], sources: ReplicaSources): Replicas {
   const { detailOf } = sources
   const balancers = balancersOf(sources.members)
   const [hosts, lostHosts]: [ReplicaHost[], ReplicaHost[]] = [[], []]
   for (const { name: node, status, locals: own } of members) {
     const host = named(own.get(name) as LocalReplicas, node)
-    // Balancers notice a lost host some seconds before gossip does.
+    // Use the load balancers' view too, because they notice a failed host a few seconds before gossip
+    // does.
     const isDown =
       host.pool !== undefined && balancers.length > 0 && balancers.every(view => view.isDown(node))
     const detail = detailOf(node, name)
@@ -113,7 +131,10 @@ function ofService(name: string, members: readonly Peer[], sources: ReplicaSourc
   return Object.assign(known, { why: reasonOf(known, sources) })
 }
 
-/** Copies took nearly all the time of a pass, and 200 hosts have 10,000 entries. */
+/**
+ * Caches the objects that `named` creates. With 200 hosts there are 10,000 entries, and copying them
+ * took nearly all the time of a pass.
+ */
 const namedBefore = new WeakMap<LocalReplicas, ReplicaHost>()
 
 function named(local: LocalReplicas, name: string): ReplicaHost {

@@ -12,7 +12,10 @@ export const AUTOSCALER_ROUTES = {
     hasSentences: true,
     responseBytesMax: 128 * KIB,
   },
-  /** Balancers ask every 2 s while there is traffic. `withBacklog` also reads the listen queues, which takes longer. */
+  /**
+   * Returns the load on a service's replicas. Load balancers call this every 2 s while there is
+   * traffic. With `withBacklog`, it also reads the listen queues, which takes longer.
+   */
   'GET /internal/usage': {
     rights: ['socket', 'cluster'],
     isCommand: false,

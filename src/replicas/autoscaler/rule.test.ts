@@ -11,21 +11,33 @@ import {
 const START_SECONDS = 10
 const TIMEOUT_SECONDS = 10
 
-/** A pool whose requests flow like water. A replica answers 20 a second. `test/simulator/scaling` has single requests. */
+/**
+ * A model of a pool that treats requests as a continuous flow. Each replica handles 20 requests per
+ * second. `test/simulator/scaling` simulates individual requests instead.
+ */
 class Site {
   rate = 80
-  /** Multiplies the CPU time of a request, or the time for which it keeps a worker. */
+  /** A factor for the CPU time that a request uses, or for the time that it occupies a worker. */
   weight = 1
-  /** Multiplies the wait for the database, and limits its responses a second. */
+  /**
+   * `slowness` multiplies the time spent waiting for the database, and `responsesMax` limits the
+   * database's responses per second.
+   */
   database = { slowness: 1, responsesMax: Number.POSITIVE_INFINITY }
   hasOnlyErrors = false
-  /** Clients retry a failed request. */
+  /** Whether clients retry failed requests. */
   retries = false
-  /** If set, so many clients each send a request when they have the last response. */
+  /**
+   * If set, the traffic comes from this many clients, each of which sends a new request as soon as it
+   * gets a response.
+   */
   clients: number | undefined
-  /** The CPU time that each host has for its replicas. Only a host with a replica helps. */
+  /**
+   * The number of hosts, and the cores that each has for its replicas. A host's cores only count once
+   * it runs a replica.
+   */
   hosts: { count: number; cores: number } | undefined
-  /** A new replica burns a core for this time. */
+  /** How long a new replica uses a whole core while it warms up. */
   burnSeconds = 0
   more: Partial<Second> = {}
   settings: RuleSettings
@@ -33,7 +45,7 @@ class Site {
   readonly rule = new ScalingRule()
   readonly #hasWorkers: boolean
   readonly #random = seededRandom(1)
-  /** The seconds since each replica has begun to serve. */
+  /** For each replica, the seconds since it began to serve requests. Negative while it is starting. */
   #ages: number[]
   #waiting = 0
   #failed = 0
@@ -51,7 +63,7 @@ class Site {
     this.rule.raiseTo(replicas)
   }
 
-  /** @returns the wanted number of each second */
+  /** Simulates `seconds`, and returns the desired replica count for each second. */
   run(seconds: number): number[] {
     return Array.from({ length: seconds }, () => {
       this.advice = this.rule.step({ ...this.#serve(), ...this.more }, this.settings)
@@ -88,7 +100,7 @@ class Site {
     const inFlight = this.clients ?? this.#waiting + good * seconds
     const burning = this.#ages.filter(age => age >= 0 && age < this.burnSeconds).length
     const cpu = Math.min(ready, good * cpuSeconds + 0.02 * ready + burning)
-    // The fuller the hosts are, the longer each replica waits for its turn.
+    // The busier the hosts are, the longer each replica waits for the CPU.
     const cpuWait = this.hosts
       ? Math.max(0, (ready - cpu) * Math.min(1, (good * cpuSeconds) / cores) ** 2)
       : 0
@@ -115,7 +127,8 @@ describe.each(['node', 'workers'] as const)('%s', kind => {
       const site = new Site(kind)
       site.rate = rate
       site.run(1_300)
-      expect(changesIn(site.run(1_800)), `${rate} requests/s`).toBeLessThanOrEqual(1) // a rare peak
+      // Allows for one rare peak.
+      expect(changesIn(site.run(1_800)), `${rate} requests/s`).toBeLessThanOrEqual(1)
     }
   })
 
@@ -206,7 +219,7 @@ test('a visitor gets no more than one step with a short burst, and cannot keep i
           settings,
         ).wanted,
     )
-  run(25, { arrived: 1, good: 1, inFlight: 4 }) // uploads that never end make each request look expensive
+  run(25, { arrived: 1, good: 1, inFlight: 4 }) // uploads that never finish make each request look expensive
   expect(highest(run(2, { arrived: 150, good: 1, inFlight: 300 }))).toBe(8)
   expect(run(60, { arrived: 0.3, failed: 0.3 }).at(-1)).toBe(2)
 })
@@ -304,7 +317,10 @@ describe('with min: 0', () => {
 
 describe('connections that stay open', () => {
   const settings = { min: 1, max: 100, downAfterMs: 60_000, concurrency: undefined }
-  /** Lets 2 connections come every 10 s, and 100 at once in the end. */
+  /**
+   * Opens 2 connections every 10 s and 100 at once near the end, and returns the final desired replica
+   * count.
+   */
   const wantedAfter = (concurrency: number | undefined, kind: 'inFlight' | 'tunnels') => {
     const rule = new ScalingRule()
     let [open, wanted] = [0, 1]
@@ -330,6 +346,6 @@ describe('connections that stay open', () => {
   })
 
   test('with concurrency, the number follows the open connections', () => {
-    expect(wantedAfter(20, 'inFlight')).toBe(10) // 164 connections, and 10 %
+    expect(wantedAfter(20, 'inFlight')).toBe(10) // 164 connections plus 10 % headroom
   })
 })

@@ -1,6 +1,6 @@
 /**
- * The scaling rule: replicas = request rate × measured cost of a request, plus 10 %. The number rises at
- * once and falls slowly. docs/decisions/0027 has the reasons.
+ * The scaling rule: replicas = request rate × measured cost of a request, plus 10 %. The replica count
+ * rises immediately and falls slowly. See docs/decisions/0027 for the reasoning.
  */
 import { sumOf } from '../../base/tools/index.ts'
 import type { Demand, DemandReason, DemandAlert } from './responses.ts'
@@ -10,42 +10,51 @@ export interface RuleSettings {
   readonly min: number
   readonly max: number
   readonly downAfterMs: number
-  /** The last replica stays at least this long after the last request. Default 0. */
+  /**
+   * The minimum time for which the last replica keeps running after the last request. Defaults to 0.
+   */
   readonly sleepAfterMs?: number
   /** How many requests a replica can work on at once. Undefined if only the CPU limits a replica. */
   readonly concurrency: number | undefined
 }
 
-/** The measurements of one pool in one second, on all balancers and hosts together. */
+/** The measurements of one pool during one second, summed over all load balancers and hosts. */
 export interface Second {
-  /** The number of new requests. `good` and `failed` count the requests that have ended. */
+  /** The number of new requests. In contrast, `good` and `failed` count the requests that finished. */
   readonly arrived: number
   readonly good: number
   readonly failed: number
   /**
-   * The requests that have no complete response yet, including queued requests. Tunnels are not included.
+   * The number of requests that don't have a complete response yet. This includes queued requests, but
+   * not tunnels.
    */
   readonly inFlight: number
   /**
-   * The requests in `inFlight` that exceed the `concurrency` of their replica. Default 0. They do not
-   * count as work: after a surge, old replicas keep long queues while new replicas are idle. Counting
-   * these queues would make all replicas look full.
+   * The number of requests in `inFlight` that exceed their replica's `concurrency`. Defaults to 0.
+   *
+   * These requests don't count as work, because after a surge the old replicas still have long queues
+   * while the new replicas are idle. Counting those queues would make all replicas look fully loaded.
    */
   readonly excess?: number
-  /** Requests that are known to wait for a busy replica. Default 0. */
+  /** The number of requests that are known to be waiting for a busy replica. Defaults to 0. */
   readonly queued?: number
   /** The number of open WebSockets. They add no cost, but keep the last replica running. Default 0. */
   readonly tunnels?: number
-  /** The replicas that serve. */
+  /** The number of serving replicas. */
   readonly ready: number
   /**
-   * The CPU use of the serving replicas together. A replica that uses all its cores adds 1. Undefined if
-   * it was not measured.
+   * The combined CPU use of the serving replicas, where a replica that uses all of its cores counts as 1.
+   * Undefined if it wasn't measured.
    */
   readonly cpu: number | undefined
-  /** The time that the serving replicas have waited for a CPU, in the same unit as `cpu`. Default 0. */
+  /**
+   * The time that the serving replicas spent waiting for a CPU, in the same unit as `cpu`. Defaults to 0.
+   */
   readonly cpuWait?: number
-  /** True if all hosts that could start another replica are busy: their replicas wait for a CPU. */
+  /**
+   * True if every host that could start another replica is so busy that its replicas are waiting for a
+   * CPU.
+   */
   readonly areHostsBusy?: boolean
   readonly isDeploying?: boolean
 }
@@ -53,8 +62,8 @@ export interface Second {
 export type Recommendation = Omit<Demand, 'pool' | 'service'>
 
 /**
- * The request rate is averaged over this many seconds. The rule uses this rate, because it shows the
- * full size of a surge at once. CPU use cannot show that, because it stops at 100 %.
+ * The request rate is averaged over this many seconds. The rule relies on the request rate because it
+ * immediately shows the full size of a surge, whereas CPU use tops out at 100 %.
  */
 const RATE_SECONDS = 5
 const FULL_SECONDS = 10
@@ -64,13 +73,13 @@ const FULL_SECONDS = 10
  */
 const COST_SECONDS = 60
 /**
- * The factor for spare capacity: 10 %. It can be small, because the rule also keeps the peak of the last
- * `down_after`. With bursty traffic, that peak adds more spare capacity.
+ * The factor that adds 10 % of spare capacity. It can be this small because the rule also keeps the
+ * peak of the last `down_after` period, which adds more spare capacity when traffic is bursty.
  */
 const SPARE = 1.1
 /**
- * The margin for scaling down: the need must be 5 % below a whole number before a replica is removed.
- * Otherwise a need of about 3.0 would flap between 3 and 4 replicas.
+ * The margin for scaling down. A replica is only removed once the traffic needs 5 % less than the next
+ * lower count. Otherwise, a need of about 3.0 would flap between 3 and 4 replicas.
  */
 const FALL_MARGIN = 1.05
 /** The tolerance for rounding errors: `n / FALL_MARGIN * FALL_MARGIN` can be a little more than `n`. */
@@ -78,31 +87,32 @@ const ROUNDING = 1e-9
 const FULL_SHARE = 0.9
 const IDLE_SHARE = 0.7
 /**
- * The limits of a `Trial`. It may double the replicas. It has helped if the replicas and the good
- * responses have both grown by 50 %.
+ * The limits of a `Trial`. A trial can at most double the replicas, and it counts as a success once the
+ * replicas and the good responses have both grown by 50 %.
  */
 const TRIAL = { growthMax: 2, gainMin: 1.5 }
 /**
- * An overload counts as over when the replicas have not been full for this many seconds. New replicas
- * need a moment to get their load, and to be measured.
+ * An overload counts as over once the replicas haven't been fully loaded for this many seconds. The
+ * delay gives new replicas time to receive their share of the load and to be measured.
  */
 const RECOVERY_SECONDS = 15
 const WAIT_SECONDS = 10
 /**
- * Limits scaling up to 4 times the serving replicas, but always allows 8 replicas. Otherwise a burst of
- * two seconds could order `max` machines.
+ * Limits scaling up to 4 times the number of serving replicas, although 8 replicas are always allowed.
+ * Without this limit, a two-second burst could start `max` machines.
  */
 const RISE = { timesMax: 4, always: 8 }
 
 /**
- * The values of one second. `busy` is the load, where 1 is one fully used replica. `idle` is 1 if the
- * measured CPU use leaves time to spare, else 0.
+ * The values that the rule keeps for one second. `busy` is the load, where 1 is one fully loaded
+ * replica. `idle` is 1 if the measured CPU use shows spare capacity, and 0 otherwise.
  */
 type Sample = Record<'arrived' | 'good' | 'failed' | 'inFlight' | 'ready' | 'busy' | 'idle', number>
 
 /**
- * A test during an overload: the rule doubles the replicas once, to see whether more replicas help. The
- * counters alone cannot distinguish heavier requests from an overloaded database.
+ * An experiment during an overload, in which the rule doubles the replicas once to see whether that
+ * helps. It is needed because the counters alone can't distinguish heavier requests from an overloaded
+ * database.
  */
 interface Trial {
   readonly ready: number
@@ -110,18 +120,21 @@ interface Trial {
   good: number
   seconds: number
   /**
-   * Counts the seconds in which the replicas were doubled, but the good responses had not grown enough.
+   * The number of seconds during which the replicas were doubled without a sufficient increase in good
+   * responses.
    */
   secondsInVain: number
 }
 
-/** The rule for one pool. It has no clock: each call of `step` is one second. */
+/**
+ * The scaling rule for one pool. It has no clock, because each call to `step` represents one second.
+ */
 export class ScalingRule {
   /** The samples of the last `FULL_SECONDS` seconds, oldest first. */
   #samples: readonly Sample[] = []
   /**
-   * Moving sums for the cost of a request, in which old seconds lose weight. A request uses a replica
-   * for `busy / good` seconds, and stays open for `open / good` seconds.
+   * Exponentially decaying sums from which the cost of a request is derived. A request occupies a
+   * replica for `busy / good` seconds, and stays open for `open / good` seconds.
    */
   readonly #cost = { busy: 0, open: 0, good: 0 }
   #trial: Trial | undefined
@@ -130,16 +143,22 @@ export class ScalingRule {
   #secondsNotFull = RECOVERY_SECONDS
   #waitSeconds = 0
   #unusedMs = 0
-  /** The requests in flight when they began to pile up. */
+  /**
+   * The number of requests that were in flight when requests began to pile up. Undefined if they aren't
+   * piling up.
+   */
   #pileStart: number | undefined
 
-  /** Raises the wanted replicas to this number, as if the traffic had needed so many just now. */
+  /**
+   * Raises the desired replica count to at least `replicas`, as if the traffic had just needed that
+   * many.
+   */
   raiseTo(replicas: number): void {
     this.#peaks.add(replicas)
     this.#wanted = Math.max(this.#wanted, replicas)
   }
 
-  /** Lets one second pass in which the pool is unused. */
+  /** Advances the time by one second during which the pool had no traffic. */
   age({ downAfterMs }: RuleSettings): void {
     this.#peaks.age(downAfterMs)
     this.#unusedMs += 1_000
@@ -156,7 +175,8 @@ export class ScalingRule {
     const isStrained = isFull || second.areHostsBusy === true
     this.#secondsNotFull = isFull ? 0 : this.#secondsNotFull + 1
     const isOverloaded = this.#secondsNotFull < RECOVERY_SECONDS
-    // An overload, an outage or a deploy must not change the cost.
+    // Don't update the cost of a request during an overload, an outage or a deploy, because it would be
+    // distorted.
     if (isMeasured && !isOverloaded && !isFailing && !isDeploying) this.#learnCost(sample, second)
     if (isDeploying || (!isStrained && !isOverloaded && !isFailing)) this.#trial = undefined
     else if (isStrained) this.#continueTrial(mean, this.#countedOn(second))
@@ -169,7 +189,7 @@ export class ScalingRule {
     const isOutage = isFailing && this.#wouldNeedHalf(mean)
     const inUse = second.arrived + second.inFlight + (second.tunnels ?? 0) > 0 ? 1 : 0
     if (!isOutage && !isDeploying) this.#peaks.age(settings.downAfterMs)
-    // In a deploy, only an overload raises the number.
+    // During a deploy, only scale up if the replicas are fully loaded.
     const rise = isDeploying && !isFull ? 0 : Math.ceil(reachable)
     this.#peaks.add(
       Math.max(inUse, Math.min(settings.max, Math.ceil(reachable * FALL_MARGIN - ROUNDING))),
@@ -188,16 +208,17 @@ export class ScalingRule {
   }
 
   /**
-   * Returns the number of ready replicas, but at most the wanted number, and at least 1. Hosts can run
-   * extra replicas for a moment, and the rule must ignore those.
+   * Returns the number of ready replicas, capped at the desired count and at least 1. The cap ignores
+   * the extra replicas that hosts can briefly run.
    */
   #countedOn({ ready }: Second): number {
     return Math.max(1, Math.min(ready, this.#wanted))
   }
 
   /**
-   * True if the arriving requests, including those that fail, need at least half of the wanted replicas.
-   * Only then do failures count as an outage. So a few errors do not prevent scaling down.
+   * Returns true if the arriving requests, including those that fail, would need at least half of the
+   * desired replicas. Failures only count as an outage in that case, so that a few errors don't prevent
+   * scaling down.
    */
   #wouldNeedHalf({ arrived }: Sample): boolean {
     const { busy, good } = this.#cost
@@ -210,8 +231,8 @@ export class ScalingRule {
   }
 
   /**
-   * Updates the mean cost of a request. Skips seconds without requests. Otherwise the idle load of a
-   * quiet night would be charged to the first request.
+   * Updates the average cost of a request. Seconds without requests are skipped, because the idle load
+   * of a quiet night would otherwise be attributed to the first request.
    */
   #learnCost({ busy }: Sample, { good, inFlight, tunnels = 0, ready }: Second): void {
     if (ready === 0 || good + inFlight + tunnels === 0) return
@@ -232,14 +253,16 @@ export class ScalingRule {
   }
 
   #needByCost(mean: Sample, second: Second, { concurrency }: RuleSettings): number {
-    // A failed request may come again. Retries are no demand.
+    // Subtract the failed requests, because clients may retry them, and retries aren't additional
+    // demand.
     const rate = Math.max(0, mean.arrived - mean.failed)
     const good = Math.max(1, this.#cost.good)
     const need = (SPARE * rate * this.#cost.busy) / good
     const cpu = cpuOf(second)
     if (this.#cost.open / good <= RATE_SECONDS || cpu >= FULL_SHARE * Math.max(1, second.ready))
       return need
-    // Streams hardly ever end, so each seems to cost without limit. All that have come are still open.
+    // Streams rarely finish, so their cost per request appears to be unlimited. Because all of them are
+    // still open, the current load already shows how many replicas they need.
     return Math.min(
       need,
       SPARE * Math.max(cpu, second.inFlight / (concurrency ?? Number.POSITIVE_INFINITY)),
@@ -248,10 +271,12 @@ export class ScalingRule {
 
   #needOf(mean: Sample, second: Second, settings: RuleSettings, isFull: boolean): number {
     const byCost = this.#needByCost(mean, second, settings)
-    // The replicas can do at least what they are doing. In thin traffic the cost is mostly their idle time.
+    // An upper bound for the estimate: the replicas can handle at least their current throughput. The
+    // bound matters in light traffic, where the measured cost is mostly the replicas' idle load.
     const byResponses =
       mean.good > 0 ? (SPARE * Math.max(1, mean.ready) * mean.arrived) / mean.good : Number.MAX_VALUE
-    // WebSockets and other long connections cause work without arrivals. That work keeps its replicas.
+    // WebSockets and other long-lived connections cause work even when no new requests arrive. Keep the
+    // replicas that this work needs.
     const areLasting = (second.tunnels ?? 0) > 0 || mean.inFlight > RATE_SECONDS * mean.arrived
     const byWork = areLasting ? Math.min(SPARE * mean.busy, this.#countedOn(second) / FALL_MARGIN) : 0
     const need = Math.max(Math.min(byCost, byResponses), byWork)
@@ -259,20 +284,23 @@ export class ScalingRule {
     const trialMax = TRIAL.growthMax * this.#trial.ready
     const isUsed = mean.arrived > 0 || areLasting
     const byTrial = isFull && isUsed && this.#trial.seconds > RATE_SECONDS ? byResponses : 0
-    // On busy hosts each new replica makes the others wait longer, which would raise the cost without end.
+    // Cap the need if the hosts are busy. Each new replica there makes the others wait longer for a
+    // CPU, which would raise the measured cost indefinitely.
     const needMax = second.areHostsBusy === true ? Math.max(trialMax, this.#wanted / FALL_MARGIN) : need
     return Math.max(Math.min(need, needMax), Math.min(byTrial, trialMax))
   }
 
   #doRequestsWait(mean: Sample, second: Second, { min, max, concurrency }: RuleSettings): boolean {
     const isCrowded = second.ready > 0 && mean.inFlight > (concurrency ?? 2) * mean.ready
-    // A queue inside a server shows when more requests come than end. It lasts until the pile is gone.
+    // Requests are queuing inside a server if more of them arrive than finish. The queue lasts until
+    // the number in flight drops below the level at which it started.
     if (!isCrowded || mean.inFlight < (this.#pileStart ?? 0)) this.#pileStart = undefined
     else if (mean.arrived > 1.05 * (mean.good + mean.failed)) this.#pileStart ??= mean.inFlight
     else if (this.#waitSeconds < WAIT_SECONDS) this.#pileStart = undefined
     if (second.ready > 0 && (second.queued ?? 0) > 0) return true
     const isLimitKnown = concurrency !== undefined || mean.busy >= FULL_SHARE * mean.ready
-    // Event streams pile up, too. So a pile only explains why a number that may rise does not.
+    // Event streams pile up too, so a pile-up alone is weak evidence. It only counts for a pool that
+    // can scale, where it explains why the replica count isn't rising.
     return isCrowded && (isLimitKnown || (min < max && this.#pileStart !== undefined))
   }
 
@@ -335,8 +363,9 @@ function meanOf(samples: readonly Sample[], seconds: number): Sample {
 }
 
 /**
- * Returns the demand with the reason `deploy`. Call it while a deploy runs. The rule does not set this
- * reason itself, because the deploy may have ended since the rule's last step.
+ * Returns the demand with its reason replaced by `deploy`, unless the pool is fixed or scaled to zero.
+ * Call this while a deploy is in progress. The rule doesn't set this reason itself, because the deploy
+ * may have finished since the rule's last step.
  */
 export function duringDeploy<T extends Pick<Demand, 'reason'>>(demand: T): T {
   const { code } = demand.reason

@@ -1,4 +1,4 @@
-/** Finds the pools that a balancer scales, from its settings and from the tags of the cluster. */
+/** Finds the pools that a load balancer scales, based on its settings and the members' tags. */
 import { groupBy } from '../../base/tools/index.ts'
 import { localReplicasIn } from '../../cluster/tags/index.ts'
 import type { PoolSettings } from '../../balancer/haproxy/index.ts'
@@ -78,8 +78,8 @@ export function scaledPoolsOf(
 }
 
 /**
- * Merges what the hosts of a service announce. `min` and `max` come from the alive hosts. If no host is
- * alive, they come from the failed hosts, so that the replica count survives a network failure.
+ * Merges what the hosts of a service announce. `min` and `max` come from the live hosts. If no host is
+ * alive, they come from the failed hosts instead, so that the replica count survives a network failure.
  */
 function serviceOf(service: string, all: readonly HostService[]) {
   const alive = all.filter(({ isAlive }) => isAlive)

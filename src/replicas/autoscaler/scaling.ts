@@ -40,28 +40,29 @@ interface ScalingDeps {
   readonly tags: Pick<NodeTags, 'setEntries'>
   readonly overrides: Pick<Overrides, 'get'>
   readonly balancer: Pick<Balancer, 'onWait' | 'setStartingPools' | 'status'>
-  /** Returns the current settings of the balancer's pools. */
+  /** Returns the current settings of the load balancer's pools. */
   readonly pools: () => Readonly<Record<string, ScaledSettings>>
   readonly onSettings: (listener: () => void) => () => void
   readonly isDeploying: (service: string) => boolean
 }
 
 /**
- * The options for requests to other agents. A response after the timeout is of no use, because the next
- * request is under way.
+ * The options for usage requests to other agents. A response that arrives after the timeout would be
+ * useless, because the next request is already on its way.
  */
 const ASKING = { timeoutMs: 2_000, purpose: 'scale' } as const
 
 /**
- * Runs the scaling rule on a balancer, and announces the wanted replica counts in the balancer's tags.
- * Also tells the balancer which pools wait for a start. The counts do not change while HAProxy does not answer.
+ * Runs the scaling rule on a load balancer, and announces the desired replica counts in the load
+ * balancer's tags. It also tells the load balancer which pools are waiting for a replica to start. The
+ * counts don't change while HAProxy isn't responding.
  */
 export class Scaling {
   readonly #deps: ScalingDeps
   readonly #changes: Listeners
   readonly #scalers = new Map<string, PoolScaler>()
   readonly #awaited = new AwaitedPools()
-  /** The latest counters of the servers. Not every sample includes them. */
+  /** The most recent per-server counters. They are kept here because not every sample includes them. */
   #servers: readonly ServerSample[] = []
   #announcedJson = '[]'
 
@@ -88,8 +89,8 @@ export class Scaling {
   }
 
   /**
-   * Returns the demand of each pool that has its own `scale`, or a service with `min` below `max`. It is
-   * empty until HAProxy has answered.
+   * Returns the replica demand of each pool that has its own `scale`, or that has a service with `min`
+   * below `max`. The list is empty until HAProxy has responded for the first time.
    */
   demands(): readonly Demand[] {
     return [...this.#scalers.values()]
@@ -100,14 +101,17 @@ export class Scaling {
   }
 
   /**
-   * Calls the listener when `demands` changes, but not if only the measured metrics change.
+   * Calls the listener when the result of `demands` changes, unless only the measured metrics changed.
    * @returns a function that removes the listener
    */
   onChange(listener: () => void): () => void {
     return this.#changes.add(listener)
   }
 
-  /** Keeps at least this many replicas of a pool for `down_after`, because they already run. */
+  /**
+   * Keeps at least this many replicas of a pool for `down_after`. Use it for replicas that are already
+   * running.
+   */
   raiseTo(pool: string, replicas: number): void {
     this.#scalers.get(pool)?.raiseTo(replicas)
     this.#announce()
@@ -136,13 +140,15 @@ export class Scaling {
   }
 
   /**
-   * Returns the replica counts that the pool's hosts and the other balancers announce, by member. While
-   * `muster scale` sets the count, the hosts' counts are 0, because they say nothing about the traffic.
+   * Returns the replica counts that the pool's hosts and the other load balancers announce, keyed by
+   * member name. While the count is set with `muster scale`, the hosts' counts are treated as 0,
+   * because they say nothing about the traffic.
    */
   #numbersOf(pool: ScaledPool, members: readonly SerfMember[]): Map<string, number> {
     const self = this.#deps.serf.local().name
     const isForced = this.#isForced(pool)
-    // A host that has just booted remembers an old number. That counts only if nobody knows better.
+    // A host that has just booted still has an old replica count, so only use its count if no other
+    // host has a current one.
     const settled = [...pool.locals].filter(([, { isSettling }]) => !isSettling)
     const locals = settled.length > 0 ? settled : [...pool.locals]
     const numbers = new Map(locals.map(([host, { desired }]) => [host, isForced ? 0 : desired]))
@@ -171,7 +177,7 @@ export class Scaling {
     counts.loads = own
     if (own.size === 0) return this.#markStartingPools()
     await counts.ask(false, 'scale')
-    if (this.#scalers.size === 0) return // the agent has stopped meanwhile
+    if (this.#scalers.size === 0) return // the agent stopped in the meantime
     let statuses: BalancerStatus['pools'] | undefined
     const allowed = otherBalancers(serf)
     const others = sumOfBalancers(
@@ -237,8 +243,8 @@ export class Scaling {
 }
 
 /**
- * Counts the running servers, including alive servers whose checks fail. In an overload, checks can fail
- * only because the server's connection backlog overflows.
+ * Counts the running servers, including live servers whose health checks fail. During an overload,
+ * health checks can fail merely because the server's connection backlog overflows.
  */
 function runningIn(servers: readonly ServerStatus[]): number {
   const isOverloaded = ({ liveness, reason }: ServerStatus) =>

@@ -1,4 +1,4 @@
-/** The sentences that explain a service's replica count, and the alerts about scaling that fails. */
+/** The messages that explain a service's replica count, and the alerts about scaling problems. */
 import {
   age,
   type AlertTypes,
@@ -10,12 +10,12 @@ import {
   shell,
 } from '../../base/tools/index.ts'
 
-/** The reason for the desired replicas of a service or pool. */
+/** The reason for the desired replica count of a service or pool. */
 export type ScaleReason =
   | { readonly code: 'scale-by-hand'; readonly name: string }
-  /** `scale-unwatched`: no balancer announces a replica count for the pool. */
+  /** `scale-unwatched` means that no load balancer announces a replica count for the pool. */
   | { readonly code: 'scale-fixed' | 'scale-asleep' | 'scale-woken' | 'scale-unwatched' }
-  /** The count comes from the listed balancers. This node does not know their reason. */
+  /** The count comes from the listed load balancers, and this node doesn't know their reason for it. */
   | { readonly code: 'scale-wanted'; readonly balancers: readonly string[] }
   | { readonly code: 'scale-failing' | 'scale-deploy' | 'scale-no-help' }
   | (TrafficNeed & { readonly code: 'scale-traffic' | 'scale-min' | 'scale-max' })
@@ -27,12 +27,13 @@ export type ScaleReason =
 
 export interface TrafficNeed {
   readonly requestsPerSecond: number
-  /** The replicas that the traffic needs. */
+  /** The number of replicas that the traffic needs. */
   readonly need: number
 }
 
 /**
- * A problem of a pool that is scaled by `scale.command`. `caller` is the balancer that runs the command.
+ * A problem with a pool that is scaled by `scale.command`. `caller` is the load balancer that runs the
+ * command.
  */
 export type OrchestratorAlert = {
   readonly pool: string
@@ -44,8 +45,8 @@ export type OrchestratorAlert = {
 )
 
 /**
- * A problem of a pool whose replicas an orchestrator runs. `replicas` is the orchestrator's number, and
- * `wanted` is Muster's.
+ * A problem with a pool whose replicas are run by an orchestrator. `replicas` is the orchestrator's
+ * replica count, and `wanted` is the count that Muster wants.
  */
 export type WorkloadAlert = { readonly pool: string } & (
   | { readonly code: 'scale-orchestrator-fails'; readonly problem: string }
@@ -53,7 +54,7 @@ export type WorkloadAlert = { readonly pool: string } & (
       readonly workload: string
       readonly replicas: number
       readonly wanted: number
-    } /** `by` names another autoscaler, or a deployment. */ & (
+    } /** `by` names the other autoscaler or the deployment that blocks scaling. */ & (
       | { readonly code: 'scale-orchestrator-taken' | 'scale-orchestrator-waits'; readonly by: string }
       | { readonly code: 'scale-orchestrator-undone' }
       | {
@@ -79,7 +80,7 @@ export type ScalingAlert =
       readonly first: string | undefined
       readonly services: readonly string[]
     }
-  /** A pool has `min: 0`, but its requests cannot wait for a start. */
+  /** The pool has `min: 0`, but its requests can't be held until a replica has started. */
   | { readonly code: 'cannot-hold'; readonly pool: string }
 
 const NOT_SCALED = {
@@ -159,7 +160,7 @@ export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
 }
 
 export const SCALE_REASONS: Sentences<ScaleReason> = {
-  // These are sentences of their own, after the number.
+  // Each of these is a separate sentence that is printed after the replica count.
   'scale-by-hand': ({ name }) => say`Set manually. To undo: ${shell`muster scale ${name} --auto`}`,
   'scale-fixed': 'The replica count is fixed',
   'scale-woken': 'A request is waiting for the first replica',
@@ -179,8 +180,8 @@ export const SCALE_REASONS: Sentences<ScaleReason> = {
 export const toSentence = sentenceMaker<ScaleReason>({ code: { ...SCALE_REASONS } })
 
 /**
- * Returns for example `140 requests/s need 4.6`. Rounds the need up, so that 4.02 explains five
- * replicas.
+ * Describes what the traffic needs, for example `140 requests/s would need 4.6 replicas`. The need is
+ * rounded up, so that 4.02 is shown as 4.1 and explains why there are five replicas.
  */
 function needText({ requestsPerSecond: rate, need }: TrafficNeed): string {
   if (rate === 0) return 'There are no requests'

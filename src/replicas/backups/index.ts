@@ -1,7 +1,10 @@
 /**
- * backups: makes snapshots of this host's volumes, and pulls those of another host (docs/decisions/0074). restic stores
- * them. `rules.ts` says how and when, `retention.ts` for how long, and `listing.ts` joins them into one list. No request
- * of another member restores, decrypts or deletes a snapshot. `deploy` writes the settings, and restores.
+ * Takes snapshots of this host's volumes with restic, and pulls the snapshots of another host
+ * (docs/decisions/0074). A request from another member can never restore, decrypt or delete a snapshot.
+ *
+ * `rules.ts` decides how and when snapshots are taken, `retention.ts` decides how long they are kept,
+ * and `listing.ts` merges their copies into one list. The `deploy` module writes the backup settings
+ * and performs restores.
  */
 export { Backups } from './drivers/backups.ts'
 export { Repository } from './drivers/repository.ts'

@@ -1,4 +1,7 @@
-/** Makes one list of an application's snapshots, wherever they are. Pure. */
+/**
+ * Merges an application's snapshots from all hosts and the off-site repository into one list. Does no
+ * I/O.
+ */
 import { formatBytes } from '../../base/tools/index.ts'
 import type { Snapshot } from './schema.ts'
 
@@ -9,19 +12,20 @@ export interface Place {
   readonly snapshots: readonly Snapshot[]
 }
 
-/** One copy of a snapshot. restic gives each copy another `id`. */
+/** One copy of a snapshot. restic gives each copy a different `id`. */
 export interface Copy extends Omit<Place, 'snapshots'> {
   readonly id: string
 }
 
-/** Its `id` is the one that people see. */
+/** A snapshot together with all of its copies. `id` is the ID that Muster shows to the operator. */
 export type ListedSnapshot = Snapshot & { readonly copies: readonly Copy[] }
 
 const SHORT_ID_LENGTH = 8
 
 /**
- * Lists each snapshot once, in the order of `byNewest`. A snapshot that falsely claims to be a copy is listed by itself.
- * @param places the most trusted first. The copies of each snapshot keep that order
+ * Merges the copies of each snapshot into one entry, and sorts the entries with `byNewest`. A snapshot
+ * that claims to be a copy but doesn't match the original gets a separate entry.
+ * @param places The snapshot locations, most trusted first. Each snapshot's copies keep that order.
  */
 export function joinCopies(places: readonly Place[]): ListedSnapshot[] {
   const listed = new Map<string, ListedSnapshot>()
@@ -30,7 +34,7 @@ export function joinCopies(places: readonly Place[]): ListedSnapshot[] {
       const copy = { id: snapshot.id, host, isOffsite }
       const known = listed.get(idOf(snapshot))
       const here = known?.copies.find(each => (isOffsite ? each.isOffsite : each.host === host))
-      if (here?.id === copy.id) continue // two hosts have listed the same bucket
+      if (here?.id === copy.id) continue // Two hosts listed the same bucket.
       if (known && !here && isSame(known, snapshot)) {
         const untilMs = Math.max(known.untilMs, snapshot.untilMs)
         const isPinned = known.isPinned || snapshot.isPinned
@@ -43,7 +47,10 @@ export function joinCopies(places: readonly Place[]): ListedSnapshot[] {
   return [...listed.values()].sort(byNewest)
 }
 
-/** Orders the snapshots of a volume by generation and sequence number, because a clock can be wrong. */
+/**
+ * Sorts a volume's snapshots newest first. It compares generations and sequence numbers instead of
+ * timestamps, because a clock can be wrong.
+ */
 export function byNewest(a: Snapshot, b: Snapshot): number {
   return b.generation - a.generation || b.sequence - a.sequence
 }

@@ -6,7 +6,10 @@ import type { Snapshot } from './schema.ts'
 
 const [DISK, QUARTER_MS] = [1_000, HOUR_MS / 4]
 
-/** Nothing deduplicates here, as with the dumps of a busy database. */
+/**
+ * A model of a snapshot store in which nothing is deduplicated, as happens with the dumps of a busy
+ * database.
+ */
 class ModelStore implements Store {
   snapshots: Snapshot[] = []
   skipped = 0
@@ -20,7 +23,11 @@ class ModelStore implements Store {
   }
 }
 
-/** Each function returns the size of one application's snapshot on a day. */
+/**
+ * Simulates 30 days of snapshots, one every 15 minutes, and returns each application's store.
+ * @param sizes for each application, a function that returns the size of its snapshot on a given day
+ * @param othersOn returns the disk space that other files use on a given day
+ */
 async function month(
   sizes: ((day: number) => number)[],
   othersOn: (day: number) => number,

@@ -1,14 +1,23 @@
-/** Decides which snapshots stay, and how the backups of a host share its disk. Pure. */
+/**
+ * Decides which snapshots to keep, and how the backups of a host's applications share its disk. Does no
+ * I/O.
+ */
 import { groupBy, sumOf } from '../../base/tools/index.ts'
 import { DAY_MS, HOUR_MS } from './rules.ts'
 import type { Snapshot } from './schema.ts'
 
-/** The numbers of restic's `--keep-hourly` and so on. A period without a snapshot doesn't count, so nothing expires by time alone. */
+/**
+ * How many snapshots to keep for each period, like restic's `--keep-hourly` and related options.
+ * Periods without a snapshot aren't counted, so snapshots never expire merely because time passes.
+ */
 type Policy = Readonly<Record<keyof typeof PERIODS_MS, number>>
 
 const PERIODS_MS = { last: 1, hourly: HOUR_MS, daily: DAY_MS, weekly: 7 * DAY_MS }
 export const USUAL: Policy = { last: 12, hourly: 72, daily: 7, weekly: 5 }
-/** These apply one after the other, while an application's backups exceed their budget. */
+/**
+ * Increasingly strict retention policies. They are applied in order until an application's backups fit
+ * into its space budget.
+ */
 const POLICIES: readonly Policy[] = [
   USUAL,
   { last: 12, hourly: 24, daily: 7, weekly: 5 },
@@ -17,7 +26,7 @@ const POLICIES: readonly Policy[] = [
   { last: 1, hourly: 0, daily: 2, weekly: 0 },
   { last: 1, hourly: 0, daily: 0, weekly: 0 },
 ]
-/** The share of a disk that the backups of all applications have together. */
+/** The fraction of the disk that the backups of all applications may use together. */
 const BUDGET_SHARE = 1 / 4
 const RESERVE = { share: 1 / 20, bytesMax: 2 ** 30 }
 
@@ -26,19 +35,25 @@ export interface Disk {
   readonly freeBytes: number
 }
 
-/** The backups of one application. */
+/** The snapshots of one application, and the disk space that they use. */
 export interface Store {
   readonly bytes: number
-  /** The newest first. */
+  /** Sorted newest first. */
   readonly snapshots: readonly Snapshot[]
 }
 
-/** Returns the free space at which a backup gives up: half of what was free when it began, but at least a reserve. */
+/**
+ * Returns the amount of free space below which a running backup is aborted. This is half of the space
+ * that was free when the backup began, but never less than the reserve.
+ */
 export function freeBytesMinOf({ totalBytes, freeBytes }: Disk): number {
   return Math.max(freeBytes / 2, Math.min(RESERVE.bytesMax, totalBytes * RESERVE.share))
 }
 
-/** Returns the snapshots that a policy lets go. Pinned snapshots and the last one of each volume always stay. */
+/**
+ * Returns the snapshots that the retention policy doesn't keep. Pinned snapshots and the latest
+ * snapshot of each volume are always kept.
+ */
 export function expiredBy(policy: Policy, snapshots: readonly Snapshot[]): Snapshot[] {
   return [...groupBy(snapshots, ({ volume, ip }) => `${volume} ${ip}`).values()].flatMap(all => {
     const lastOfEach = (period: keyof Policy) =>
@@ -48,7 +63,8 @@ export function expiredBy(policy: Policy, snapshots: readonly Snapshot[]): Snaps
     const kept = (Object.keys(policy) as (keyof Policy)[]).flatMap(period =>
       lastOfEach(period).slice(0, policy[period]),
     )
-    // A compromised host can send rubbish until the budget is used up, so copies from two earlier days always stay.
+    // A compromised host could send junk snapshots until the space budget is used up. For pulled
+    // copies, therefore, always keep snapshots from two earlier days as well.
     const days = lastOfEach('daily')
     if (all.some(({ original }) => original))
       kept.push(...days.slice(0, 3), days.length < 3 ? all.at(-1) : undefined)
@@ -57,9 +73,10 @@ export function expiredBy(policy: Policy, snapshots: readonly Snapshot[]): Snaps
 }
 
 /**
- * Thins one application's snapshots while they exceed their budget. Free space plays no part, so nothing else that fills
- * the disk can erase them. Neither can a neighbour's backups, because an application always has its equal share.
- * @param others the other applications of the host
+ * Deletes one application's snapshots until they fit into its space budget. The budget doesn't depend
+ * on free space, so another program that fills the disk can't cause snapshots to be deleted. Other
+ * applications' backups can't either, because every application is guaranteed an equal share.
+ * @param others The backups of the other applications on this host.
  */
 export async function thinToBudget(
   own: { read(): Store; forget(snapshots: readonly Snapshot[]): Promise<void> },
@@ -76,7 +93,10 @@ export async function thinToBudget(
   }
 }
 
-/** Snapshots share their data, so a pinned one is only estimated by the size of its volume. */
+/**
+ * Estimates the disk space that the unpinned snapshots use. Snapshots share data, so a pinned
+ * snapshot's size can only be approximated by the size of its volume.
+ */
 function unpinnedBytesOf({ bytes, snapshots }: Store): number {
   const pinned = snapshots.filter(({ isPinned }) => isPinned)
   return Math.max(0, bytes - sumOf(pinned, 'bytes'))

@@ -7,7 +7,10 @@ export const PIECE_BYTES = 512 * KIB
 const query = z.object({ application: params.text })
 
 export const BACKUP_ROUTES = {
-  /** Lists this host's snapshots of an application. `isBusy` is true until those that were asked for are made. */
+  /**
+   * Lists this host's snapshots of an application. `isBusy` is true until all requested snapshots have
+   * been taken.
+   */
   'GET /internal/backups': {
     rights: ['socket', 'cluster'],
     isCommand: false,
@@ -32,14 +35,20 @@ export const BACKUP_ROUTES = {
     response: async () => z.object({ snapshots: z.array(Snapshot) }),
     responseBytesMax: 16 * MIB,
   },
-  /** Makes this host's snapshots due now, or else its pulls. */
+  /**
+   * Asks this host to take its snapshots now. With `isPull`, asks it to pull snapshots from other hosts
+   * instead.
+   */
   'POST /internal/backups': {
     rights: ['socket', 'cluster'],
     isCommand: true,
     query: query.extend({ isPull: params.flag }),
     response: async () => z.object({}),
   },
-  /** Lists the hosts of an application, for `muster backup`. One without `node` does not answer. */
+  /**
+   * Lists the hosts of an application, for `muster backup`. `node` is missing for hosts that don't
+   * respond.
+   */
   'GET /internal/backup-hosts': {
     rights: ['socket'],
     query,
@@ -49,7 +58,10 @@ export const BACKUP_ROUTES = {
         hasVolumes: z.boolean(),
       }),
   },
-  /** Reads a piece of an encrypted file of the repository, or of the list of one of its folders. */
+  /**
+   * Reads part of an encrypted file in the restic repository, or part of the listing of one of the
+   * repository's directories.
+   */
   'GET /internal/backup-file': {
     rights: ['cluster'],
     isCommand: false,

@@ -1,4 +1,4 @@
-/** Says which volumes are backed up, in which way, and when. Pure. */
+/** Decides which volumes are backed up, how, and when. Does no I/O. */
 import { isBindMount, plainPath } from '../../host/volumes/index.ts'
 import type { Engine } from '../../host/volumes/schema.ts'
 import type { Volume } from '../applications/schema.ts'
@@ -6,21 +6,30 @@ import type { BackupSettings, Run, Snapshot } from './schema.ts'
 
 export const HOUR_MS = 3_600_000
 export const DAY_MS = 24 * HOUR_MS
-/** A dump that has yielded, or a database that restarts, is no fault. So only this many failures in a row count. */
+/**
+ * The number of consecutive failures after which a task counts as failing. Single failures are normal,
+ * for example when a dump aborts to let a query through or the database restarts.
+ */
 export const FAILURES_MIN = 3
 export const INTERVAL_MS = 900_000
 const RETRY_MS = 60_000
-/** A daily task runs at this time of the day, in UTC. */
+/** The time of day at which daily tasks run, in milliseconds after midnight UTC. */
 const NIGHT_MS = 3 * HOUR_MS
-/** A task takes at most this share of the time. */
+/**
+ * The largest fraction of the time that one task may spend running. A slow task therefore runs less
+ * often.
+ */
 const TIME_SHARE = 1 / 20
-/** A snapshot may take this long on its way, besides two intervals. */
+/** The extra time, in addition to two backup intervals, before a backup counts as late. */
 const GRACE_MS = 300_000
 
-/** Two hosts' clocks may differ by this much. */
+/** The maximum tolerated difference between two hosts' clocks. */
 export const SKEW_MS_MAX = 300_000
 
-/** A bind mount can be a whole disk of films, so it is copied only on request. */
+/**
+ * Returns true if the volume should be backed up. A bind mount is only backed up if `include` lists it,
+ * because it can be huge, such as a whole disk of videos.
+ */
 export function isBackedUp(
   volume: string,
   { exclude, include }: Pick<BackupSettings, 'exclude' | 'include'>,
@@ -29,21 +38,35 @@ export function isBackedUp(
   return !isIn(exclude) && (!isBindMount(volume) || isIn(include))
 }
 
+/**
+ * Returns the time between two backups in milliseconds. It defaults to 15 minutes, or to one day for a
+ * database that has to be paused.
+ */
 export function intervalOf(engine: Engine, { interval }: Pick<BackupSettings, 'interval'>): number {
   return interval ?? (engine === 'paused' ? DAY_MS : INTERVAL_MS)
 }
 
+/**
+ * Returns true if a backup task should run now. A failed task is retried with exponential backoff, and
+ * a slow task runs less often.
+ */
 export function isDue(last: Run | undefined, intervalMs: number, nowMs: number): boolean {
   if (last === undefined || nowMs < last.startMs) return true
   const { startMs, durationMs, failures } = last
   const usualMs = intervalMs === DAY_MS ? DAY_MS - ((startMs - NIGHT_MS) % DAY_MS) : intervalMs
   const pauseMs = failures > 0 ? Math.min(usualMs, RETRY_MS * 2 ** (failures - 1)) : usualMs
-  // A run that has hung for an hour must not cost the backups of a day.
+  // After a failure, limit the extra delay, so that a run that hung for an hour doesn't block backups
+  // for a day.
   const restMs = Math.min(durationMs / TIME_SHARE, failures > 0 ? durationMs + HOUR_MS : Infinity)
   return nowMs >= startMs + Math.max(pauseMs, restMs)
 }
 
-/** @param sinceMs the time of the last copy, or else of the first chance for one */
+/**
+ * Returns true if a backup is overdue by more than two intervals plus a grace period. The interval is
+ * stretched for a slow task.
+ * @param sinceMs The time of the last copy or, if there is none, the earliest time at which one could
+ *   have been made.
+ */
 export function isLate(
   sinceMs: number,
   intervalMs: number,
@@ -54,7 +77,10 @@ export function isLate(
   return nowMs > sinceMs + 2 * Math.max(intervalMs, slowMs) + GRACE_MS
 }
 
-/** Returns the last backup of this generation of a volume. @param snapshots the newest first */
+/**
+ * Returns the latest regular backup of the volume's current generation, or undefined if there is none.
+ * @param snapshots Sorted newest first.
+ */
 export function latestOf(
   snapshots: readonly Snapshot[],
   { name, ip, generation }: Pick<Volume, 'name' | 'ip' | 'generation'>,

@@ -1,4 +1,7 @@
-/** The setting `backup`, and the files of an application's backups on a host. */
+/**
+ * Schemas for the `backup` setting, and for the files in which a host stores the state of an
+ * application's backups.
+ */
 import * as z from 'zod'
 import { duration, line, listOf, section, text } from '../../base/tools/schema.ts'
 import { Engine, Reason } from '../../host/volumes/schema.ts'
@@ -50,7 +53,7 @@ const count = z
   .max(2 ** 45)
 const time = count
 
-/** A repository, as restic reaches it. */
+/** The address and credentials that restic needs to access a repository. */
 export const Location = z.object({
   repository: text,
   password: text,
@@ -58,7 +61,10 @@ export const Location = z.object({
 })
 export type Location = z.output<typeof Location>
 
-/** The content of `settings.json`. It is no part of a release, so a rollback leaves it as it is. */
+/**
+ * The contents of `settings.json`. Backup settings are not part of a release, so a rollback doesn't
+ * change them.
+ */
 export const BackupSettings = z.object({
   /** The password of this host's repository. It never changes. */
   password: Password,
@@ -68,40 +74,55 @@ export const BackupSettings = z.object({
   offsite: Location.optional(),
   /** The label of the host that pulls this host's snapshots. */
   copyHost: text.optional(),
-  /** Maps the address of each host whose snapshots this one pulls to the password of its repository. */
+  /**
+   * The hosts whose snapshots this host pulls. Maps each host's address to the password of its
+   * repository.
+   */
   sources: z.record(text, Password),
 })
 export type BackupSettings = z.output<typeof BackupSettings>
 
 export const SnapshotId = z.hex().length(64)
 
-/** The copy of one volume at one time. */
+/** The contents of a volume at a point in time. */
 export const Snapshot = z.object({
   id: SnapshotId,
-  /** A volume, or a name from `writtenVolumeOf`. */
+  /**
+   * The volume's name. For files that were written outside the volumes, this is the name that
+   * `writtenVolumeOf` returns.
+   */
   volume: text.max(4_096),
   /** The address of the volume's host. */
   ip: text.max(64),
-  /** The generation and the sequence number give the order of a volume's snapshots. No clock does. */
+  /** A volume's snapshots are ordered by generation and then by sequence number, never by time. */
   generation: count,
   sequence: count,
-  /** `postgres` and `mysql` mean that it is a dump. */
+  /** How the snapshot was taken. `postgres` and `mysql` mean that the snapshot is a database dump. */
   method: Engine,
-  /** It has each write that was confirmed before this time. */
+  /** The snapshot includes every write that was acknowledged before this time. */
   atMs: time,
-  /** The volume was still unchanged at this time. */
+  /** The latest time at which the volume was found to be unchanged since the snapshot. */
   untilMs: time,
-  /** The time of its arrival in this repository. Only this counts for retention, because another host can lie. */
+  /**
+   * When the snapshot arrived in this repository. Retention uses only this time, because another host
+   * could report false times.
+   */
   storedMs: time,
   /** The size of the volume's files. */
   bytes: z.number().min(0),
-  /** For a copy: its ID on the host that made it. People only ever see that ID. */
+  /**
+   * If this is a copy, the snapshot's ID on the host that took it. Muster only ever shows that ID to
+   * the operator.
+   */
   original: SnapshotId.optional(),
-  /** Set if it is a directory on its host, instead of being in a restic repository. */
+  /**
+   * Why the snapshot was kept. Only set for snapshots that are stored as a directory instead of in a
+   * restic repository.
+   */
   reason: Reason.optional(),
-  /** For a directory: the image of the database server that wrote its files. */
+  /** For a directory snapshot, the image of the database server that wrote the files. */
   image: text.max(500).optional(),
-  /** True if only the operator deletes it. */
+  /** True if the snapshot is never deleted automatically. */
   isPinned: z.boolean().optional(),
 })
 export type Snapshot = z.output<typeof Snapshot>
@@ -116,21 +137,27 @@ export type Problem = z.output<typeof Problem>
 export const Run = z.object({
   startMs: time,
   durationMs: z.number(),
-  /** Stands for what the last good run has copied. */
+  /** Identifies the data that the last successful run processed. */
   digest: text.optional(),
   problem: Problem.optional(),
-  /** The failures in a row. */
+  /** The number of consecutive failures. */
   failures: z.int(),
 })
 export type Run = z.output<typeof Run>
 
-/** The content of `catalog.json`. Each start of restic costs half a second of CPU, for its key. */
+/**
+ * The contents of `catalog.json`. The catalog avoids starting restic, which spends half a second of CPU
+ * time on deriving its key at every start.
+ */
 export const Catalog = z.object({
-  /** The last one to arrive comes first. */
+  /** Sorted by arrival, most recent first. */
   snapshots: z.array(Snapshot),
   runs: z.record(text, Run),
   bytes: z.number(),
-  /** The snapshots that `backup.repository` must have, and when some were last found missing. `place` is a digest of its address. */
+  /**
+   * The state of `backup.repository`: a digest of its address (`place`), the snapshots that it should
+   * contain, and when any of them were last found to be missing.
+   */
   offsite: z
     .object({ place: text, expected: z.array(Snapshot), missingAtMs: time.optional() })
     .optional(),
@@ -145,7 +172,7 @@ export function backupPathsOf(stateDir: string, application: string) {
     password: `${folder}/password`,
     settings: `${folder}/settings.json`,
     catalog: `${folder}/catalog.json`,
-    /** Has an empty file for each pinned snapshot, named by its ID. */
+    /** A directory with an empty file for each pinned snapshot, named after the snapshot's ID. */
     pinned: `${folder}/pinned`,
     lock: `${folder}/lock`,
     /** A restore touches this file while it waits for the lock. */

@@ -15,7 +15,10 @@ export type BackupAlert = { readonly application: string } & (
   | {
       readonly code: 'data-outside-volume'
       readonly service: string
-      /** Undefined for files in `DATA_DIR`, on a host where no service has `data`. */
+      /**
+       * Examples of the files. Undefined if the alert is about files in `DATA_DIR` on a host where no
+       * service has the `data` setting.
+       */
       readonly paths: readonly string[] | undefined
     }
   | {

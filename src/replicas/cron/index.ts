@@ -1,7 +1,8 @@
 /**
- * cron: runs each service with `schedule` at its times, on one of its hosts (docs/decisions/0068).
- * `rule.ts` decides, and `drivers/cron.ts` carries out. No entry that another member writes makes a
- * service run more often than its schedule says.
+ * Runs each service that has a `schedule` at the scheduled times, on one of the service's hosts
+ * (docs/decisions/0068). `rule.ts` makes the decisions, and `drivers/cron.ts` carries them out. No
+ * matter what another member writes to the shared state, a service never runs more often than its
+ * schedule says.
  */
 export { releasesOfRuns } from './drivers/saved.ts'
 export { Cron } from './drivers/cron.ts'

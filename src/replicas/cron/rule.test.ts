@@ -14,7 +14,7 @@ import {
 const MINUTE = 60_000
 const HOUR = 60 * MINUTE
 const DAY = 24 * HOUR
-/** A time of the daily schedule. */
+/** A time at which the daily schedule is due. */
 const DUE = 20_000 * DAY
 const every = (periodMs: number) => (ms: number) => (Math.floor(ms / periodMs) + 1) * periodMs
 const daily = every(DAY)

@@ -1,34 +1,52 @@
-/** Decides when this host starts a run of a scheduled service, and what is wrong with the runs. Pure. */
+/**
+ * Decides when this host starts a run of a scheduled service, and detects failed and missed runs. Does
+ * no I/O.
+ */
 import type { RunReport } from '../../cluster/api/index.ts'
 import type { EntryOf } from '../../cluster/tags/index.ts'
 
-/** Each host in the order starts this much later than the one before it, unless it hears of a run. */
+/**
+ * A service's hosts take turns to start a due run. Each host waits this much longer than the previous
+ * host, and doesn't start if it hears of a run in the meantime.
+ */
 export const TURN_MS = 5_000
-/** A member can invent hosts. They delay a run by at most this many turns. */
+/**
+ * The maximum number of turns that a host waits. This limits how long a member can delay a run by
+ * announcing fake hosts.
+ */
 const TURNS_MAX = 6
-/** A time that has passed without a run is an alert after `alertMs`, and is given up after `maxMs`. */
+/**
+ * If a scheduled run hasn't started, an alert is raised after `alertMs`, and the run is skipped after
+ * `maxMs`.
+ */
 const LATE = { alertMs: 60_000, maxMs: 3_600_000 }
-/** The clock of another host may be ahead by this much. A run from later on does not count yet. */
+/**
+ * How far ahead another host's clock may be. A run that is dated further in the future is ignored for
+ * now.
+ */
 const SKEW_MS = 60_000
-/** If the own clock steps back by more than this, its former times were wrong. Vixie's cron has the same limit. */
+/**
+ * If this host's clock jumps back by more than this, the jump counts as a clock correction and the
+ * saved times are discarded. Vixie cron uses the same limit.
+ */
 const CORRECTION_MS = 3 * 3_600_000
 export const UNKNOWN_RESULT = 'its result is unknown; its host may have gone down'
 
-/** A run that has failed, or a time without a run. */
+/** A run that failed, or a scheduled time at which no run started. */
 export interface Fault {
   readonly kind: 'failed' | 'overlap' | 'missed'
   readonly atMs: number
   readonly host?: string | undefined
   readonly result?: string | undefined
-  /** The line of output that explains the failure. Only the host of the run has it. */
+  /** The line of output that explains the failure. Only known on the host where the run took place. */
   readonly line?: string | undefined
 }
 
-/** What a host keeps on disk about one service. No other member can change it. */
+/** The state that a host saves on disk for one scheduled service. Other members can't change it. */
 export interface Memory {
-  /** No time up to this one is due any more. */
+  /** All scheduled times up to and including this time have been run or skipped. */
   readonly settledMs: number
-  /** The own run that runs now, and the own run that has ended last. */
+  /** `running` is this host's current run, and `ended` is its most recently finished run. */
   readonly running?: RunReport | undefined
   readonly ended?: RunReport | undefined
   /** The newest fault since the last success. */
@@ -38,7 +56,7 @@ export interface Memory {
 /** A member that announces the service. */
 export type Host = EntryOf<'schedules'> & { readonly name: string; readonly isAlive: boolean }
 
-/** The cluster, as one host sees it for one service. */
+/** What one host knows about a scheduled service across the cluster. */
 export interface View {
   readonly self: string
   readonly wallMs: number
@@ -50,16 +68,17 @@ export interface View {
 
 export interface Decision {
   readonly memory: Memory
-  /** The first time that no run has served. It can be in the past. */
+  /** The earliest scheduled time that hasn't been run or skipped yet. It can be in the past. */
   readonly dueMs: number | undefined
-  /** The time of this host's turn for `dueMs`. */
+  /** The time at which it is this host's turn to start the run that is due at `dueMs`. */
   readonly turnMs: number | undefined
   readonly mustStart: boolean
 }
 
 /**
- * A run serves all times up to its start. So several missed times cost one late run.
- * @param nextAfter returns the first time of the schedule after a time
+ * Decides whether this host must start a run now, and returns the updated state. A run covers all
+ * scheduled times up to its start, so several missed times result in only one late run.
+ * @param nextAfter Returns the first scheduled time after the given time.
  */
 export function decide(
   before: Memory,
@@ -90,7 +109,10 @@ export function decide(
   return { memory: { ...own, settledMs, fault }, dueMs, turnMs, mustStart }
 }
 
-/** Returns the newest run. One whose host is gone has failed. */
+/**
+ * Returns the service's newest run, from either this host's memory or the shared state. An unfinished
+ * run whose host is no longer alive is reported as failed.
+ */
 export function lastRunOf({ wallMs, hosts, entry }: View, memory?: Memory): RunReport | undefined {
   const isBefore = (limitMs: number, { startMs, endMs = 0, successMs = 0 }: RunReport) =>
     Math.max(startMs, endMs, successMs) <= limitMs
@@ -102,7 +124,11 @@ export function lastRunOf({ wallMs, hosts, entry }: View, memory?: Memory): RunR
   return isLost ? { ...entry, state: 'failed', result: 'its host was lost' } : entry
 }
 
-/** Returns the own run, unless the shared state has a later one. Ends a run of this host that does not exist. */
+/**
+ * Returns the run that this host should write to the shared state, or undefined if the entry is up to
+ * date. If the entry claims that this host has a run in progress that doesn't exist, the result marks
+ * that run as failed.
+ */
 export function runToPublish(
   { self, wallMs, entry }: Omit<View, 'hosts'>,
   { running, ended }: Memory,
@@ -113,11 +139,15 @@ export function runToPublish(
     return entry.state === run.state ? undefined : run
   if (entry.host === self && entry.state === 'running')
     return running ?? { ...entry, state: 'failed', result: UNKNOWN_RESULT }
-  // A run from a clock that was ahead would hide each real one, and other hosts would repeat those.
+  // Don't publish a run that is dated in the future. It would hide all real runs, and other hosts would
+  // then repeat them.
   return run && entry.startMs < run.startMs && run.startMs <= wallMs + SKEW_MS ? run : undefined
 }
 
-/** Returns an alive host on which a run runs. The records and the shared state do not arrive together, so both count. */
+/**
+ * Returns the name of an alive host that has a run in progress, if any. Checks both the members'
+ * records and the shared state, because either can arrive first.
+ */
 export function runningHostOf(view: View, memory: Memory): string | undefined {
   if (memory.running !== undefined) return view.self
   const last = lastRunOf(view, memory)
@@ -126,13 +156,17 @@ export function runningHostOf(view: View, memory: Memory): string | undefined {
     ?.name
 }
 
-/** Returns the fault that this node raises. @param memory undefined if this node lacks the service */
+/**
+ * Returns the fault that this node should raise an alert for, if any.
+ * @param memory Undefined if this node doesn't have the service.
+ */
 export function faultToRaise(view: View, memory: Memory | undefined): Fault | undefined {
   const { self, wallMs, hosts } = view
   const others = hosts.filter(({ name, isAlive }) => isAlive && name !== self)
   if (memory === undefined && others.length > 0) return undefined
   const fault = memory ? memory.fault : faultAfter(undefined, lastRunOf(view))
-  // The host of a failed run tells more, because it has the output.
+  // Leave the alert to the host where the run failed if it is alive, because only that host has the
+  // output.
   if (fault !== undefined) return others.some(({ name }) => name === fault.host) ? undefined : fault
   const dueMs = dueTimeOf(view)
   return dueMs !== undefined && dueMs + LATE.alertMs < wallMs
@@ -140,13 +174,16 @@ export function faultToRaise(view: View, memory: Memory | undefined): Fault | un
     : undefined
 }
 
-/** Returns the next time of a run, as this host announces it, or else the others. A dead host has an old one. */
+/**
+ * Returns the time of the next run as announced by this host. If this host doesn't have the service,
+ * returns the latest time that another host announces, because a dead host's time is stale.
+ */
 export function dueTimeOf({ self, hosts }: View): number | undefined {
   const own = hosts.find(({ name }) => name === self)
   return (own?.nextMs ?? Math.max(0, ...hosts.map(({ nextMs }) => nextMs))) || undefined
 }
 
-/** Returns the newer of a known fault and the failure of a run. */
+/** Returns a fault for `run` if the run failed after the `known` fault. Otherwise, returns `known`. */
 export function faultAfter(known: Fault | undefined, run: RunReport | undefined): Fault | undefined {
   if (run?.state !== 'failed') return known
   const { host, result, startMs, endMs: atMs = startMs } = run

@@ -1,4 +1,4 @@
-/** The alert about a scheduled service, and the words for the end of a run. */
+/** The alert for failed or missed scheduled runs, and the messages that describe how a run ended. */
 import {
   type AlertTypes,
   ifKnown,
@@ -23,7 +23,7 @@ export const SCHEDULE_ALERTS: AlertTypes<ScheduleAlert> = {
   'run-failed': {
     ...OF_SERVICE,
     severity: 'warning',
-    forMs: USUAL_START_MS, // a host seems lost while its agent restarts
+    forMs: USUAL_START_MS, // A host appears to be lost while its agent restarts.
     summary: ({ service, kind }) =>
       say`A run of ${service} ${kind === 'failed' ? 'failed' : 'was missed'}`,
     description: ({ service, kind, atMs, host, result, line }) =>

@@ -2,19 +2,20 @@ import { REPLICAS_MAX } from '../../base/tools/index.ts'
 import type { BalancerAnnouncement, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
 interface DesiredSources {
-  /** The number from `muster scale`. */
+  /** The replica count that was set with `muster scale`. */
   readonly override: number | undefined
-  /** The service's local replicas on all living hosts. */
+  /** The service's local replicas on all alive hosts. */
   readonly locals: readonly Pick<LocalReplicas, 'min' | 'max' | 'pool' | 'desired' | 'isSettling'>[]
-  /** The views of all living balancers. */
+  /** The announcements of all alive load balancers. */
   readonly balancers: readonly Pick<BalancerAnnouncement, 'wanted'>[]
 }
 
 /**
- * Returns how many replicas of a service the cluster should have. The first source that exists decides:
+ * Returns how many replicas of a service the cluster should have. The first available source decides:
  * - the override from `muster scale`,
- * - the highest number that a balancer wants,
- * - the last number that the hosts have announced.
+ * - the highest count that a load balancer wants,
+ * - the last count that the hosts announced.
+ *
  * Except for the override, the result stays between the highest `min` and the highest `max` of the
  * hosts.
  */
@@ -24,7 +25,8 @@ export function desiredReplicas({ override, locals, balancers }: DesiredSources)
   const wanted = pools.flatMap(pool =>
     balancers.map(view => view.wanted.get(pool)).filter(count => count !== undefined),
   )
-  // A host that has just booted has an old number, or none yet. That counts only if nobody knows better.
+  // A host that just booted announces an old count or none at all, so use its count only if no other
+  // host has one.
   const settled = locals.filter(local => !local.isSettling && local.desired > 0)
   const last = (settled.length > 0 ? settled : locals).map(local => local.desired)
   const min = highest(locals.map(local => local.min))

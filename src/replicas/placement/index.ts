@@ -1,6 +1,7 @@
 /**
- * placement: decides which replicas this host starts or stops, so that the cluster has the wanted number.
- * There is no leader: each host decides only for itself. Pure; the simulator runs the same code.
+ * Decides which replicas this host starts or stops, so that the cluster has the desired number. There
+ * is no leader, and each host decides only for itself. The module does no I/O, so the simulator runs
+ * the same code.
  */
 export { desiredReplicas } from './desired.ts'
 export { Placement } from './placement.ts'

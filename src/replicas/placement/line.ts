@@ -5,7 +5,7 @@
 import { sumOf } from '../../base/tools/index.ts'
 import type { Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
-/** A living host of one service. */
+/** An alive host that has the service. */
 export interface PlacementHost {
   readonly name: string
   readonly local: LocalReplicas
@@ -100,8 +100,8 @@ export function dealDrains(
 }
 
 /**
- * Returns the host that runs all replicas, if there are at least two replicas. Losing that host would
- * leave no server.
+ * Returns the host that runs all of the replicas, if there are at least two replicas and they are all
+ * on one host. Losing that host would take the service down.
  */
 export function hostWithAll(
   hosts: readonly PlacementHost[],
@@ -112,9 +112,9 @@ export function hostWithAll(
 }
 
 /**
- * Returns the host that should start one more replica, to even out the spread. Another host with at
- * least two more replicas then drains one. Nothing moves unless exactly `desired` replicas serve. An
- * unstable host is chosen only if a single host runs all replicas.
+ * Chooses the host that should start an extra replica to even out the distribution. Another host with
+ * at least two more replicas then drains one. Returns undefined unless exactly `desired` replicas are
+ * serving. An unstable host is only chosen if a single host runs all replicas.
  */
 export function receiverOfMove(
   service: string,
@@ -155,7 +155,7 @@ function deal(
   const places = hosts
     .map(host => ({ name: host.name, ...placeOf(host) }))
     .filter(place => place.limit > 0)
-    .sort((a, b) => (a.name < b.name ? -1 : 1)) // for equal hashes
+    .sort((a, b) => (a.name < b.name ? -1 : 1)) // Break ties between equal hashes by name.
   for (let left = count; left > 0 && places.length > 0; left--) {
     const first = places.reduce((best, place) => (isBefore(place, best) ? place : best))
     dealt.set(first.name, (dealt.get(first.name) ?? 0) + 1)

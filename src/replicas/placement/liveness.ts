@@ -1,4 +1,4 @@
-/** Finds dead hosts sooner than gossip does, which takes 7 s or more. */
+/** Detects dead hosts sooner than gossip, which takes at least 7 seconds. */
 import { groupBy } from '../../base/tools/index.ts'
 import type { Pass } from './pass.ts'
 import { Returns } from './returns.ts'
@@ -11,7 +11,7 @@ import type { Peer } from '../../cluster/tags/local-replicas.ts'
  */
 const TRIES = 2
 const TRY_MS = 150
-/** The pause before a host is asked again, whether it was silent or has answered. */
+/** The pause before a host is probed again, whether or not it responded to the previous probe. */
 const ASK_AGAIN_MS = 1_000
 
 interface Watched {
@@ -27,14 +27,17 @@ interface Watched {
 }
 
 /**
- * Tracks which peers are silent (do not answer), lost (silent, and down on the balancers) or flapping.
+ * Tracks which peers are silent (they don't respond to probes), lost (silent, and reported as down by
+ * the load balancers) or flapping.
  */
 export class PeerLiveness {
   readonly #watched = new Map<string, Watched>()
   #world: World | undefined
   #balancers: readonly Pick<Peer, 'name' | 'balancer'>[] = []
 
-  /** Updates the peers from `world`, and begins to probe the hosts that a balancer reports as down. */
+  /**
+   * Updates the peers from `world`, and starts probing the hosts that a load balancer reports as down.
+   */
   update(world: World, pass: Pass): void {
     this.#world = world
     if (world.services.length === 0) return this.reset()
@@ -49,7 +52,7 @@ export class PeerLiveness {
     for (const watched of this.#watched.values()) this.#judge(watched, world, pass)
   }
 
-  /** Begins to probe a host or a balancer, unless it has answered within the last `ASK_AGAIN_MS`. */
+  /** Starts probing a host or a load balancer, unless it responded within the last `ASK_AGAIN_MS`. */
   doubt(host: string, pass: Pass): void {
     const watched = this.#watched.get(host)
     if (watched === undefined) return
@@ -69,7 +72,8 @@ export class PeerLiveness {
     }
     for (const [service, peers] of groupBy(due, peer => this.#sharedService(peer))) {
       const names = peers.map(peer => peer.name)
-      // A balancer without the service answers with no local replicas.
+      // If the peer is a load balancer that shares no service with this host, ask about any service.
+      // The peer then responds with no local replicas.
       pass.ask(service ?? this.#world?.services[0]?.name ?? '', names)
     }
   }
@@ -82,8 +86,8 @@ export class PeerLiveness {
   }
 
   /**
-   * Forgets which peers are silent or lost. If this host was itself asleep or cut off, that data is
-   * wrong.
+   * Forgets which peers are silent or lost. That information is unreliable if this host was itself
+   * suspended or partitioned from the cluster.
    */
   reset(): void {
     this.#watched.clear()
@@ -93,14 +97,17 @@ export class PeerLiveness {
     return this.#watched.get(host)?.probe?.isSilent === true
   }
 
-  /** True if the host was both silent and down on the balancers, and has given no sign of life since. */
+  /**
+   * Returns true if the host stopped responding while the load balancers reported it as down, and it
+   * has shown no sign of life since.
+   */
   isLost(host: string): boolean {
     return this.#watched.get(host)?.isLost === true
   }
 
   /**
-   * True if all balancers report the host's servers as down. Silent balancers and the host itself are
-   * ignored.
+   * Returns true if all load balancers report the host's servers as down. Load balancers that don't
+   * respond are ignored, and so is the host itself.
    */
   isDown(host: string): boolean {
     const witnesses = this.#witnesses(host)
@@ -145,7 +152,8 @@ export class PeerLiveness {
     const witnesses = hasServers ? this.#witnesses(name) : []
     if (!witnesses.some(witness => witness.saysDown)) return
     this.doubt(name, pass)
-    // A balancer that disagrees may have lost its power, too.
+    // Also probe the load balancers that don't report the host as down, because they may have failed
+    // too.
     for (const witness of witnesses) if (!witness.saysDown) this.doubt(witness.name, pass)
     watched.isLost = this.isSilent(name) && this.isDown(name)
   }

@@ -3,16 +3,16 @@ import type { Pass } from './pass.ts'
 import type { OwnService, Replica } from './world.ts'
 
 /**
- * The backoff after failed starts. The host is barred from starting replicas for 20, 40, 80 and then 160
- * s.
+ * The backoff after failed starts. The host avoids starting replicas for 20, 40, 80 and then 160
+ * seconds.
  */
 const BAR = { minMs: 20_000, maxMs: 160_000 }
 /**
- * After a host's backoff (`BAR`) has ended, the host is the last choice for new replicas for this long.
- * Otherwise replicas would move back to it at once.
+ * After its backoff (`BAR`) ends, a host remains the last choice for new replicas for this long.
+ * Otherwise, replicas would move back to the host immediately.
  */
 const PROBATION_MS = 300_000
-/** A replica that serves for this long shows that starts work again. */
+/** Once a replica has served for this long, the host is considered able to start replicas again. */
 const PROOF_MS = 10_000
 
 interface History {
@@ -20,25 +20,26 @@ interface History {
   /** The time at which `isServing` last changed. */
   sinceMs: number
   /**
-   * True after a failure. It stays true through the supervisor's restarts, until the replica has served
-   * for `PROOF_MS`.
+   * True if the replica failed. The flag stays set while the supervisor restarts the replica, until the
+   * replica has served for `PROOF_MS`.
    */
   hasFailed: boolean
 }
 
 /**
- * The names of this host's replicas, grouped by state. Each list is in the order in which to stop them.
+ * The names of this host's replicas, grouped by state. Each list is sorted in the order in which the
+ * replicas should be stopped.
  */
 export interface SortedReplicas {
   readonly serving: readonly string[]
   readonly starting: readonly string[]
   readonly failed: readonly string[]
-  /** Starts have failed lately, so the host starts a replica only if no other host can. */
+  /** True if starts failed recently. The host then only starts a replica if no other host can. */
   readonly isBarred: boolean
   readonly isOnProbation: boolean
 }
 
-/** Follows this host's replicas of one service, and remembers failed starts. */
+/** Tracks this host's replicas of one service, and remembers failed starts. */
 export class OwnReplicas {
   #histories = new Map<string, History>()
   #bar: { fromMs: number; forMs: number; count: number } | undefined
@@ -47,7 +48,8 @@ export class OwnReplicas {
 
   sort(service: OwnService, pass: Pass): SortedReplicas {
     const isProved = this.#isDeploying && service.isDeploying !== true
-    if (isProved || service.deploy !== this.#deploy) this.#bar = undefined // a new version gets a new chance
+    // Earlier failures don't count against a new release.
+    if (isProved || service.deploy !== this.#deploy) this.#bar = undefined
     this.#deploy = service.deploy
     this.#isDeploying = service.isDeploying === true
     const replicas = service.replicas.filter(replica => replica.state !== 'stopping')
@@ -96,8 +98,8 @@ export class OwnReplicas {
   }
 
   /**
-   * Bars this host from starting replicas, for longer each time. A failure during a bar does not extend
-   * it.
+   * Starts a backoff period, during which this host avoids starting replicas. Each period is longer
+   * than the last. A failure during the backoff doesn't extend it.
    */
   #barHost(nowMs: number): void {
     const bar = this.#bar

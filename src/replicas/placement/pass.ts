@@ -1,6 +1,9 @@
 import type { PlacementEffect } from './world.ts'
 
-/** One call of `Placement.decide`: its time, the effects so far, and when the next call is due. */
+/**
+ * The state of one call to `Placement.decide`: the current time, the effects collected so far, and when
+ * the next call is due.
+ */
 export class Pass {
   readonly nowMs: number
   readonly effects: PlacementEffect[] = []
@@ -12,7 +15,10 @@ export class Pass {
     this.#nextId = nextId
   }
 
-  /** True if the time `atMs` has come. Otherwise returns false, and schedules a pass for that time. */
+  /**
+   * Returns true if the time `atMs` has been reached. Otherwise, schedules a pass for that time and
+   * returns false.
+   */
   hasReached(atMs: number): boolean {
     if (atMs > this.nowMs) this.wakeAt(atMs)
     return atMs <= this.nowMs

@@ -1,4 +1,7 @@
-/** One host's decisions, with peers that the test plays. `test/simulator/placement` tests whole clusters. */
+/**
+ * Tests the decisions of a single host, whose peers are faked. `test/simulator/placement` tests whole
+ * clusters.
+ */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
@@ -34,14 +37,17 @@ function replicas(...states: Replica['state'][]): Replica[] {
   return states.map((state, i) => ({ name: i === 0 ? 'web' : `web-${i + 1}`, state }))
 }
 
-/** The host `self`. Its starts never end by themselves, and its stops end at once. */
+/**
+ * Simulates the host `self`. A replica that it starts stays in the state `starting` until the test
+ * changes it, while stops complete immediately.
+ */
 class TestHost {
   nowMs = 0
   peers: Peer[]
   service: OwnService
   expectsPeers = true
   local: LocalReplicas | undefined
-  /** Returns a peer's response. By default, each peer answers with its announcement. */
+  /** Returns a peer's response. By default, each peer responds with what it has announced. */
   responseOf = (name: string): LocalReplicas | undefined =>
     this.peers.find(other => other.name === name)?.locals.get('web') ?? emptyLocalReplicas()
   readonly placement: Placement
@@ -69,7 +75,10 @@ class TestHost {
     this.responseOf = name => (names.includes(name) ? undefined : responseOf(name))
   }
 
-  /** Decides now, and whenever placement asks for it. Returns lines such as `300 start too-few`. */
+  /**
+   * Runs placement for `forMs`, deciding now and at every time that placement asks for. Returns one
+   * line per start or stop, with the elapsed milliseconds and the cause, such as `300 start too-few`.
+   */
   run(forMs: number): string[] {
     const fromMs = this.nowMs
     const lines: string[] = []
@@ -108,7 +117,10 @@ class TestHost {
   }
 }
 
-/** Returns a host that has been at rest for a while. By default it is one of three, and each has a replica. */
+/**
+ * Returns a host that has been stable for a while. By default, it is one of three hosts that each run
+ * one replica.
+ */
 function hostAtRest(own: Partial<OwnService> = {}, peers = [peer('a'), peer('b')]): TestHost {
   const host = new TestHost(own, peers)
   expect(host.run(20_000)).toEqual([])

@@ -7,26 +7,30 @@ import { ServicePlacement, type Situation } from './service-placement.ts'
 import type { PlacementEffect, OwnService, World } from './world.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
-/** After a boot or a sleep, the host listens for this long before it decides. */
+/**
+ * After booting or resuming from suspension, the host collects gossip for this long before it makes
+ * decisions.
+ */
 const SETTLE_MS = 3_000
 const SETTLE_WITHOUT_CONTACT_MS = 12_000
 /**
- * For this long after its start, an agent trusts the saved number of hosts. The agent needs that number,
- * because gossip does not tell a new agent about failed members.
+ * How long a newly started agent trusts the saved number of hosts. It needs that number because gossip
+ * doesn't tell a new agent about failed members.
  */
 const SAVED_HOSTS_MS = 600_000
 
 export interface PlacementDecision {
   readonly effects: PlacementEffect[]
   /**
-   * The local replicas to announce, by the name of the service. Announce them before any ask is sent.
+   * The local replicas to announce, keyed by service name. They must be announced before any `ask`
+   * effect is carried out.
    */
   readonly locals: Map<string, LocalReplicas>
-  /** The time at which `decide` must be called again, even without any news. */
+  /** The time at which `decide` must be called again, even if nothing changes. */
   readonly nextAtMs: number | undefined
 }
 
-/** Decides which replicas this host starts and stops. All times are those of a monotonic clock. */
+/** Decides which replicas this host starts and stops. All times come from a monotonic clock. */
 export class Placement {
   readonly #bootedAtMs: number
   readonly #saved: ReadonlyMap<string, SavedServicePlacement>
@@ -34,7 +38,10 @@ export class Placement {
   readonly #liveness = new PeerLiveness()
   readonly #returns = new Returns()
   #knownHosts = new Map<string, number>()
-  /** The time at which the wait after the boot ends. Undefined until this host sees an alive member. */
+  /**
+   * The time at which the initial wait after booting ends. Undefined until this host sees an alive
+   * member.
+   */
   #settledAtMs: number | undefined
   #wokeAtMs = -Infinity
   #lastAskId = 0
@@ -43,13 +50,14 @@ export class Placement {
     this.#bootedAtMs = nowMs
     this.#saved = new Map(saved?.services.map(service => [service.name, service]))
     for (const [name, service] of this.#saved) this.#services.set(name, new ServicePlacement(service))
-    const returnsMsAgo = saved === undefined ? [] : [...saved.returnsMsAgo, 0] // the first start is no return
+    // A restart counts as a recovery, but the very first start doesn't.
+    const returnsMsAgo = saved === undefined ? [] : [...saved.returnsMsAgo, 0]
     for (const msAgo of returnsMsAgo) this.#returns.add(nowMs - msAgo)
   }
 
   /**
-   * Decides which replicas start or stop. Call it on any news, after `answered`, at `nextAtMs`, and
-   * again after carrying out a start or stop.
+   * Decides which replicas to start or stop. Call it whenever the cluster changes, after `answered`, at
+   * `nextAtMs`, and again after starting or stopping a replica.
    */
   decide(world: World, nowMs: number): PlacementDecision {
     const pass = new Pass(nowMs, () => ++this.#lastAskId)
@@ -80,7 +88,8 @@ export class Placement {
   }
 
   /**
-   * Call it after this agent was suspended or cut off from the cluster. Drops the state that may be stale.
+   * Discards state that may be stale. Call it after this agent was suspended or partitioned from the
+   * cluster.
    */
   wasAway(nowMs: number): void {
     this.#returns.add(nowMs)
@@ -115,7 +124,7 @@ export class Placement {
     return !pass.hasReached(Math.max(this.#settledAtMs ?? aloneAtMs, this.#wokeAtMs + SETTLE_MS))
   }
 
-  /** Counts the hosts of a service, with this host and failed ones. */
+  /** Counts the hosts that have a service, including this host and failed hosts. */
   #countHosts(service: string, { world, pass }: Situation): number {
     const members = world.peers.filter(peer => peer.locals.has(service))
     const left = members.filter(peer => peer.status === 'left').length
@@ -125,9 +134,10 @@ export class Placement {
   }
 
   /**
-   * Returns how many replicas this host may start. Normally there is no limit. But a host that has lost
-   * most other hosts is probably cut off itself. It may run at most twice its usual number of replicas,
-   * and services without any replica have priority.
+   * Returns how many replicas of the service this host may start. Normally there is no limit. However,
+   * a host that can't reach most other hosts is probably on the minority side of a network partition.
+   * It may then run at most twice its usual number of replicas, and services without any replica have
+   * priority.
    */
   #startsMax(own: OwnService, { world, pass }: Situation): number {
     const knownHostsOf = ({ name }: OwnService) => this.#knownHosts.get(name) ?? 1
@@ -154,8 +164,8 @@ export class Placement {
 }
 
 /**
- * True if a balancer is on this host's side of a network split. That balancer cannot reach the missing
- * hosts, so it needs this host's replicas.
+ * Returns true if a load balancer is on this host's side of a network partition. That load balancer
+ * can't reach the missing hosts, so it needs this host's replicas.
  */
 function areVisitorsHere({ pool }: OwnService, { peers, balancer }: World): boolean {
   if (pool === undefined) return false

@@ -1,16 +1,17 @@
 import type { Pass } from './pass.ts'
 
-/** A host is unstable if it has come back more than twice in two minutes. */
+/** A host is unstable if it has recovered more than twice within two minutes. */
 const RETURNS_MAX = 2
 const WINDOW_MS = 120_000
 /**
- * Two returns of a host within this time count as one. The same return is often detected several times:
- * by the clock, by gossip, and by a response.
+ * Two recoveries of a host within this time count as one, because the same recovery is often detected
+ * several times: by the clock, by gossip and by a response to a probe.
  */
 const SAME_RETURN_MS = 3_000
 
 /**
- * Records the last times at which a host came back: after a boot, a sleep, or being marked as failed.
+ * Detects a flapping host by recording when it recently recovered from a reboot, a suspension or being
+ * marked as failed.
  */
 export class Returns {
   #timesMs: number[] = []

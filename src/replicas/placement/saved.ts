@@ -1,17 +1,17 @@
 import { REPLICAS_MAX } from '../../base/tools/index.ts'
 
-/** The few things that placement keeps on disk. It learns all else again. */
+/** The placement state that is saved on disk. Everything else is learned again after a restart. */
 export interface SavedPlacement {
-  /** How long ago each recent boot or wake-up of this agent was. */
+  /** The time since each recent restart or wake-up of this agent. */
   readonly returnsMsAgo: readonly number[]
   readonly services: readonly SavedServicePlacement[]
 }
 
 export interface SavedServicePlacement {
   readonly name: string
-  /** The desired replicas, as this host last knew them. */
+  /** The desired replica count that this host last knew. */
   readonly desired: number
-  /** The number of hosts that have the service, with this host and failed ones. */
+  /** The number of hosts that have the service, including this host and failed hosts. */
   readonly hosts: number
 }
 
@@ -26,7 +26,7 @@ const HOSTS_MAX = 100_000
 export function readSavedPlacement(json: unknown, elapsedMs: number): SavedPlacement | undefined {
   const { returnsMsAgo, services } = (json ?? {}) as Record<string, unknown>
   if (!isListOf(returnsMsAgo, isDuration) || !isListOf(services, isSavedService)) return undefined
-  const ageMs = isDuration(elapsedMs) ? elapsedMs : 0 // the time of day can go backwards
+  const ageMs = isDuration(elapsedMs) ? elapsedMs : 0 // The wall clock can go backward.
   return {
     returnsMsAgo: returnsMsAgo.map(msAgo => msAgo + ageMs),
     services: services.map(({ name, desired, hosts }) => ({ name, desired, hosts })),

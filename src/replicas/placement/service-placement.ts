@@ -18,10 +18,14 @@ import {
 /** A replica moves to another host only after its service has had no changes for this long. */
 const CALM_MS = 5_000
 /**
- * Replaces `CALM_MS` if one host runs all replicas. It is just long enough for a burst of gossip to end.
+ * Used instead of `CALM_MS` if one host runs all replicas. It is just long enough for a burst of gossip
+ * to finish.
  */
 const URGENT_CALM_MS = 300
-/** The most of these moves at once. After a reboot, 50 moves with their drains would take all of an agent's time. */
+/**
+ * The maximum number of concurrent moves away from a host that runs all replicas. Without a limit, 50
+ * moves and their drains after a reboot would take up all of an agent's time.
+ */
 const URGENT_MOVES_MAX = 3
 /**
  * A host that was out of memory waits this long before it announces capacity for a single replica.
@@ -29,8 +33,8 @@ const URGENT_MOVES_MAX = 3
  */
 const MEMORY_CALM_MS = 30_000
 /**
- * Other hosts stop counting a host's starting replicas after `startMsMax` plus this time. Usually a host
- * reports a failed start itself, but the host may hang.
+ * Other hosts stop counting a host's starting replicas after `startMsMax` plus this time. A host
+ * usually reports a failed start itself, but it can't if it hangs.
  */
 const START_GRACE_MS = 10_000
 
@@ -43,7 +47,7 @@ export interface Situation {
   readonly isUnstable: boolean
 }
 
-/** Decides about this host's replicas of one service. */
+/** Decides which replicas of one service this host starts and stops. */
 export class ServicePlacement {
   readonly #replicas = new OwnReplicas()
   readonly #shortage = new Shortage()
@@ -51,7 +55,9 @@ export class ServicePlacement {
   /** True if no other host had the service when this agent last ran. */
   readonly #wasAlone: boolean
   #desired: number | undefined
-  /** The local replicas that each living host announced last, and the time of their last change. */
+  /**
+   * The local replicas that each alive host last announced, and when that announcement last changed.
+   */
   #seen = new Map<string, { local: LocalReplicas; sinceMs: number }>()
   #newsAtMs = 0
   #isMoving = false
@@ -81,17 +87,18 @@ export class ServicePlacement {
   }
 
   /**
-   * Adds the due starts, stops and asks to the effects of the pass. Returns the local replicas to
-   * announce.
-   * @param startsMax the maximum number of starts. It is finite only if this host has lost most other
-   * hosts
+   * Adds the service's due starts, stops and queries to the effects of the pass, and returns the local
+   * replicas to announce.
+   * @param startsMax The maximum number of starts. It is only finite if this host can't reach most
+   *   other hosts.
    */
   decide(own: OwnService, situation: Situation, startsMax: number): LocalReplicas {
     const replicas = this.#replicas.sort(own, situation.pass)
     const local = this.#localReplicasOf(own, replicas, situation, startsMax)
     const view = this.#viewOf(own, local, situation)
     const { pass } = view
-    // The local replicas are announced as they will be after the effects. Else a drained replica would lose its mark too early.
+    // Announce the local replicas as they will be after the effects. Otherwise, a replica that is about
+    // to be drained would be announced as serving and unmarked, and other hosts could rely on it.
     const next = { ...local }
     const start = (count: number, cause: ReplicaCause) => {
       for (let i = 0; i < Math.min(count, own.capacity, startsMax); i++) {
@@ -108,7 +115,7 @@ export class ServicePlacement {
       }
     }
 
-    // The only host of a service has nobody to wait for after a reboot.
+    // If this is the service's only host, it doesn't need to wait for gossip after a reboot.
     const isAlone = this.#wasAlone && view.hosts.length === 1 && local.serving === 0
     if (!situation.isSettling || isAlone)
       start(this.#shortage.startsDue(view), this.#shortage.cause(view))
@@ -116,9 +123,11 @@ export class ServicePlacement {
     if (situation.isSettling) return next
 
     this.#isMoving &&= local.starting > 0 && leaveRankOf(local) === 0
-    // If two replicas start for one place, the slower one stops.
+    // If more replicas are starting than the cluster needs, the ones that aren't ready first are
+    // stopped.
     const startsNeeded = Math.max(0, openPlaces(view) + Number(this.#isMoving))
-    // A deploy needs the replica that it is replacing. Once that serves, a surplus is drained as usual.
+    // Don't stop a replica that a deploy is replacing. Once that replica serves again, any surplus is
+    // drained as usual.
     const isReplacing = own.isDeploying && own.replicas.some(({ state }) => state === 'restarting')
     if (!isReplacing) stop('starting', local.starting - startsNeeded, { code: 'not-needed' })
     stop('failed', failedToStop(view), { code: 'starts-fail' })
@@ -129,7 +138,8 @@ export class ServicePlacement {
       this.#isMoving = true
       start(1, { code: 'rebalance' })
     }
-    // A host that has lost its disk does not know that it comes and goes.
+    // Other hosts veto a move to a flapping host, because a host that lost its saved state doesn't know
+    // that it is flapping.
     const vetoesMove =
       local.vetoesMove ||
       (receiver !== undefined &&
@@ -221,7 +231,8 @@ export class ServicePlacement {
     const announced: PlacementHost[] = [self]
     for (const peer of world.peers) {
       const host = peer.status === 'alive' ? hostOf(own.name, peer) : undefined
-      // A second copy of a worker can do harm, so workers wait for gossip.
+      // For a worker, wait until gossip declares the host failed, because running a second copy of a
+      // worker can do harm.
       const isLost = own.pool !== undefined && liveness.isLost(peer.name)
       if (host !== undefined && !isLost) announced.push(host)
     }
@@ -255,10 +266,10 @@ export class ServicePlacement {
   }
 
   /**
-   * True if a replica may move to this host now, to even out the hosts.
+   * Returns true if a replica may move to this host now, to even out the distribution.
    * - A worker never moves automatically, because stopping it could abort a job.
-   * - No replica moves here while this host starts a replica of any service. If a single host
-   *   runs all replicas, a few may start at once.
+   * - No replica moves here while this host is starting a replica of any service. If a single host runs
+   *   all replicas, up to `URGENT_MOVES_MAX` may start at once.
    */
   #mayMove({ hosts, self, pass }: PlacementView, world: World): boolean {
     const isVetoed = hosts.some(
@@ -278,8 +289,8 @@ export class ServicePlacement {
 }
 
 /**
- * Returns how many replicas the cluster still lacks. This host's starting and failed replicas count as
- * lacking.
+ * Returns how many more replicas the cluster needs. This host's starting and failed replicas don't
+ * count as available.
  */
 function openPlaces({ hosts, self, desired }: PlacementView): number {
   const rank = leaveRankOf(self.local)
@@ -289,10 +300,10 @@ function openPlaces({ hosts, self, desired }: PlacementView): number {
 }
 
 /**
- * Returns how many failed replicas this host stops. A failed replica normally stays until its
- * replacement serves: the supervisor keeps restarting it, and it may serve between crashes. If the
- * replacement fails too, both are stopped before the next replica starts. So failed replicas do not pile
- * up.
+ * Returns how many failed replicas this host should stop. A failed replica normally stays until its
+ * replacement serves, because the supervisor keeps restarting it and it may serve between crashes. If
+ * the replacement fails too, both are stopped before the next replica starts, so that failed replicas
+ * don't pile up.
  */
 function failedToStop(view: PlacementView): number {
   const { hosts, self } = view

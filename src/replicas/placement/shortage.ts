@@ -1,4 +1,4 @@
-/** Decides who starts the replicas that are missing. */
+/** Decides which hosts start the missing replicas. */
 import { dealStarts, type PlacementHost, leaveRankOf, total } from './line.ts'
 import type { ReplicaCause } from './world.ts'
 import type { PlacementView } from './view.ts'
@@ -15,7 +15,10 @@ const START_DELAY_MS = 300
 const ASK_AFTER_MS = 200
 const PASS_OVER_AFTER_MS = 10_000
 
-/** Follows one service while it has too few replicas. */
+/**
+ * Tracks a service's shortage of replicas, and decides how many of the missing replicas this host
+ * starts.
+ */
 export class Shortage {
   #sinceMs: number | undefined
   #lostHost: string | undefined
@@ -40,7 +43,8 @@ export class Shortage {
       return 0
     }
     this.#sinceMs ??= pass.nowMs
-    // Without any replica a visitor waits. For a lost host the asks have already taken the time.
+    // Skip the delay if there are no replicas at all, because clients are waiting. Also skip it for a
+    // lost host, because probing that host already took as long.
     const isUrgent = countedOn(hosts) === 0 || view.liveness.isLost(this.#lostHost ?? '')
     if (!isUrgent && !pass.hasReached(this.#sinceMs + START_DELAY_MS)) return 0
     return this.#dealAndWatch(view).get(view.self.name) ?? 0
@@ -61,6 +65,10 @@ export class Shortage {
     this.#passedOver.clear()
   }
 
+  /**
+   * Distributes the missing replicas over the hosts. A chosen host that doesn't start its replica is
+   * probed, and eventually skipped.
+   */
   #dealAndWatch(view: PlacementView): Map<string, number> {
     const { hosts, self, liveness, pass } = view
     for (const name of this.#passedOver)
@@ -84,9 +92,9 @@ export class Shortage {
 }
 
 /**
- * Distributes the missing replicas. It uses the first of these groups that can start one:
+ * Distributes the missing replicas over the first of these groups that can start a replica:
  * - hosts with capacity,
- * - hosts whose starts have failed lately,
+ * - hosts whose starts failed recently,
  * - outdated hosts.
  */
 function deal(
@@ -98,12 +106,13 @@ function deal(
   const withCapacity = staying.filter(host => host.local.capacity > 0 && isInLine(host))
   if (withCapacity.length > 0) return dealStarts(service, withCapacity, missing)
 
-  // A barred host adds nothing to the failed replicas that the supervisors are trying again.
+  // Failed replicas that the supervisors are still retrying count toward the total here, so that a host
+  // in backoff doesn't start even more of them.
   const barred = staying.filter(host => host.local.unschedulable === 'starts-fail' && isInLine(host))
   const untried = missing - total(staying, 'failed')
   if (barred.length > 0 && untried > 0) return dealStarts(service, barred, untried)
 
-  // An old version starts only if no host with the new one serves, or is about to.
+  // Only start replicas on outdated hosts if no up-to-date host is serving or about to serve.
   if (countedOn(staying) > 0 || staying.some(host => host.local.isSettling)) return new Map()
   const outdated = hosts.filter(host => leaveRankOf(host.local) === 1)
   const takers = outdated.filter(host => host.local.capacity > 0 && isInLine(host))

@@ -10,8 +10,8 @@ import type { PlacementView } from './view.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
 /**
- * A surplus must last this long before replicas are marked for a drain. Meanwhile the balancers put the
- * new replicas into traffic.
+ * A surplus must last this long before replicas are marked for draining. This gives the load balancers
+ * time to put the new replicas into rotation.
  */
 const MARK_DELAY_MS = 1_000
 const ASK_AGAIN_MS = 500
@@ -19,7 +19,10 @@ const ASK_AGAIN_MS = 500
  * After this many unanswered queries, which take 10 s, a host's last announcement is used as its response.
  */
 const ASKS_MAX = 20
-/** The longer pause between asks after `ASKS_MAX`, while the drain is still blocked. */
+/**
+ * The longer pause between queries that applies after `ASKS_MAX` queries, while the drain is still
+ * blocked.
+ */
 const ASK_AGAIN_LATE_MS = 2_000
 
 interface Round {
@@ -30,7 +33,7 @@ interface Round {
   readonly responses: Map<string, LocalReplicas>
 }
 
-/** Follows one service while it has too many replicas. */
+/** Tracks a service's surplus of replicas, and decides how many of them this host drains. */
 export class Surplus {
   /** How many replicas this host should drain, and when that count last rose. */
   #due = { count: 0, sinceMs: 0 }
@@ -44,7 +47,8 @@ export class Surplus {
   drainsDue(view: PlacementView): number {
     const { service, hosts, desired, self, pass } = view
     const count = dealDrains(service, hosts, total(hosts, 'serving') - desired).get(self.name) ?? 0
-    // Responses are valid only for the marks that were there before the ask.
+    // Start a new round of queries if more replicas are marked, because responses only cover the marks
+    // that existed when the query was sent.
     if (count === 0 || count > this.#due.count) this.#round = undefined
     this.#due = { count, sinceMs: count > this.#due.count ? pass.nowMs : this.#due.sinceMs }
     if (count === 0 || !pass.hasReached(this.#due.sinceMs + MARK_DELAY_MS)) return 0
@@ -67,8 +71,8 @@ export class Surplus {
 }
 
 /**
- * Returns the confirmed surplus: the replicas that certainly serve, minus the highest desired count of
- * any host.
+ * Returns the confirmed surplus: the number of replicas that are known to be serving, minus the highest
+ * desired count of any host.
  */
 function confirmedSurplus(
   { hosts, self, desired, liveness, pass }: PlacementView,
@@ -79,7 +83,8 @@ function confirmedSurplus(
   const certain = sumOf(others, ({ name, local }) => {
     const response = round.responses.get(name) ?? (hasTimedOut ? local : undefined)
     if (response === undefined || leaveRankOf(response) > leaveRankOf(self.local)) return 0
-    // A host that is back from a split answers before its servers get traffic again.
+    // Ignore a host that the load balancers still report as down. After a network partition, a host
+    // responds to queries before its servers get traffic again.
     return liveness.isDown(name)
       ? 0
       : Math.max(0, Math.min(response.serving - response.marked, local.serving))

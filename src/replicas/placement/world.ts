@@ -1,4 +1,4 @@
-/** The input of placement, and the effects that it returns. */
+/** Types for the input to placement, and for the effects that placement returns. */
 import {
   type BalancerAnnouncement,
   emptyLocalReplicas,
@@ -12,29 +12,32 @@ export interface Replica {
   readonly name: string
   /**
    * The state of the replica.
-   * - `restarting`: it has crashed or could not start, and the supervisor tries again.
-   * - `failed`: it has crashed or failed to start repeatedly.
+   * - `restarting`: it crashed or couldn't start, and the supervisor is retrying.
+   * - `failed`: it crashed or failed to start repeatedly.
    * - `stopping`: it is being drained or stopped.
    */
   readonly state: 'starting' | 'serving' | 'restarting' | 'failed' | 'stopping'
 }
 
-/** A service with `scale` on this host. */
+/** A service on this host that has the `scale` setting. */
 export interface OwnService
   extends Pick<LocalReplicas, 'min' | 'max' | 'pool' | 'unschedulable' | 'isDrained' | 'isOutdated'> {
   readonly name: string
-  /** The number of the last complete deploy. 0: none. */
+  /** The number of the last completed deploy, or 0 if there is none. */
   readonly deploy: number
-  /** The number of further replicas that the host can start now. */
+  /** How many more replicas the host can start now. */
   readonly capacity: number
-  /** The number of the deploy whose version the host has, as in `LocalReplicas`. Default 0. */
+  /** The number of the deploy whose release this host has, as in `LocalReplicas`. Defaults to 0. */
   readonly took?: number
   /**
-   * True while this host has a lease for a new release. Replicas must
-   * not move then, because a move could replace a good version by an unproved version.
+   * True while this host has a lease for a new release. Replicas must not move during that time,
+   * because a move could replace a working release with an untested one.
    */
   readonly isDeploying?: boolean
-  /** True while a deploy tries the service on this host. One replica then runs here, needed or not. */
+  /**
+   * True while a deploy is testing the service on this host. The host then keeps one replica running,
+   * even if the cluster doesn't need it.
+   */
   readonly keepsOne?: boolean
   /** The replica count from `muster scale`. It takes priority over `min`, `max` and the traffic. */
   readonly override: number | undefined
@@ -47,7 +50,7 @@ export interface OwnService
 export interface World {
   readonly self: string
   readonly services: readonly OwnService[]
-  /** This host's own announcement as a balancer. Undefined if this host is not a balancer. */
+  /** This host's announcement as a load balancer, or undefined if this host is not a load balancer. */
   readonly balancer: BalancerAnnouncement | undefined
   readonly peers: readonly Peer[]
   /**
@@ -64,11 +67,11 @@ export type ReplicaCause =
   | { readonly code: 'rebalance' | 'starts-fail' | 'not-needed' | 'deploy' }
 
 export type PlacementEffect =
-  /** Starts a replica. The next `World` must have it, in the state `starting`. */
+  /** Starts a replica. The next `World` must include the replica, in the state `starting`. */
   | { readonly kind: 'start'; readonly service: string; readonly cause: ReplicaCause }
   /**
-   * Stops a replica, and drains it first if it serves. In the next `World` it must be `stopping`, or
-   * gone.
+   * Stops a replica, after draining it if it is serving. In the next `World`, the replica must be
+   * `stopping` or absent.
    */
   | {
       readonly kind: 'stop'
@@ -77,8 +80,9 @@ export type PlacementEffect =
       readonly cause: ReplicaCause
     }
   /**
-   * Asks nodes directly for their current local replicas. Each response goes to `Placement.answered`.
-   * A node without the service answers with `emptyLocalReplicas()`, which shows that it lives.
+   * Asks nodes directly for their current local replicas. Pass each response to `Placement.answered`. A
+   * node that doesn't have the service responds with `emptyLocalReplicas()`, which shows that it is
+   * alive.
    */
   | {
       readonly kind: 'ask'

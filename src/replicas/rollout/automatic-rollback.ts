@@ -3,7 +3,10 @@ import { type Clock, sleep } from '../../base/tools/index.ts'
 
 interface RollbackDeps {
   readonly clock: Clock
-  /** @throws NotFoundError */
+  /**
+   * Returns the progress of a service's rollout.
+   * @throws `NotFoundError` if the service doesn't exist.
+   */
   readonly rolloutOf: (service: string) => Promise<RolloutReport>
   /** True while an instance with the old settings still exists. */
   readonly hasOutdated: () => boolean
@@ -13,8 +16,8 @@ interface RollbackDeps {
 
 const POLL_MS = 500
 /**
- * The rollout stages in which the new instances already work. The rollout then waits only for balancers
- * or other hosts, possibly for ever.
+ * The rollout stages in which the new instances already work. In these stages, the rollout only waits
+ * for load balancers or other hosts, which can take indefinitely long.
  */
 const WAITS_FOR_OTHERS = ['rollout-entering', 'rollout-placing']
 
@@ -39,7 +42,7 @@ export class AutomaticRollback {
     return this.#isWatching
   }
 
-  /** Stops watching. Nothing is undone after this call. */
+  /** Stops watching. No rollback starts after this call. */
   end(): void {
     this.#isWatching = false
   }
@@ -68,7 +71,7 @@ export class AutomaticRollback {
     while (this.#isWatching) {
       await sleep(this.#deps.clock, POLL_MS)
       if (!this.#isWatching) return
-      // The supervisor of an agent that has ended knows no service.
+      // Ignore errors, because the supervisor no longer knows any service once the agent has stopped.
       const asked = this.services.map(service => this.rollout(service).catch(() => undefined))
       const isSettled = (report: RolloutReport | undefined) =>
         report?.state !== 'running' || WAITS_FOR_OTHERS.includes(report.why.code)
@@ -78,8 +81,8 @@ export class AutomaticRollback {
 }
 
 /**
- * True if the rollout has failed because of this host's configuration. A pool that is still missing on
- * the balancers does not count.
+ * Returns true if the rollout failed because of this host's configuration. A pool that doesn't exist on
+ * the load balancers yet doesn't count as a failure.
  */
 function hasFailed({ state, why }: RolloutReport): boolean {
   return state === 'failed' && why.code !== 'rollout-no-pool'

@@ -1,7 +1,7 @@
 /**
- * Runs a `pre_deploy` command on one host, or waits for a restart there. A deploy uses this for each host.
- * `muster restart` and `muster apply` use it to wait. Commands import this file directly,
- * because it loads only the API's client.
+ * Runs a `pre_deploy` command on one host, or waits for a rollout on that host. A deploy does both for
+ * each host, while `muster restart` and `muster apply` only wait. CLI commands import this file
+ * directly instead of through `index.ts`, because it loads nothing but the API client.
  */
 import {
   AgentUnreachableError,
@@ -40,25 +40,32 @@ export function askThrough(socket: string, node: string | undefined): DeployTarg
     apiRequest(socket, endpoint, ...([{ ...(request as object), node }, signal] as never))
 }
 
-/** A wait times out if the agent does not answer, or a rollout stays in `WAITING`, for this long. */
+/**
+ * Waiting times out if the agent doesn't respond, or a rollout stays in one of the `WAITING` states,
+ * for this long.
+ */
 const STALL_TIMEOUT_MS = 60_000
-/** The pause between two looks at a rollout is a tenth of the wait so far. A look can cost a query to all balancers. */
+/**
+ * The pause between two polls of a rollout is a tenth of the time waited so far. Polling slows down
+ * because each poll can trigger a query to all load balancers.
+ */
 const ROLLOUT_POLL = { share: 1 / 10, minMs: 100, maxMs: 500 }
 const PRE_DEPLOY_POLL_MS = 250
 
 /**
- * The rollout states in which `STALL_TIMEOUT_MS` runs, because the host cannot make progress alone. It
- * waits for another server to come back, for balancers to confirm the new instance, or for missing
- * replicas in the cluster. Or its agent does not answer.
+ * The rollout states in which the host can't make progress on its own, so that `STALL_TIMEOUT_MS`
+ * applies. The host is waiting for another server to come back, for the load balancers to confirm the
+ * new instance, or for missing replicas in the cluster. `silent` means that the host's agent doesn't
+ * respond.
  */
 const WAITING = ['budget-waits', 'rollout-entering', 'rollout-placing', 'rollout-waking', 'silent']
 
 /**
- * Waits until a service's new instance takes traffic, or has failed. The host's agent may restart
- * meanwhile, because the replacement does not depend on this call.
- * @param signal ends the wait early. The result then has the state `running`
- * @param onProgress is called with each new progress message
- * @param isHalfEnough true: a worker is `done` after the first half of its trial
+ * Waits until a service's new instance is in rotation or has failed. The host's agent may restart in
+ * the meantime, because the rollout doesn't depend on this call.
+ * @param signal Ends the wait early. The result then has the state `running`.
+ * @param onProgress Called with each new progress message.
+ * @param isHalfEnough If true, a worker counts as `done` after the first half of its trial period.
  */
 export async function waitForRollout(
   target: DeployTarget,
@@ -102,15 +109,16 @@ interface PreDeployOptions {
   readonly begin: () => Promise<{ readonly id: string }>
   /** Stops the command. */
   readonly interrupt: AbortSignal
-  /** Ends the wait, and lets the command run. */
+  /** Stops waiting, but leaves the command running. */
   readonly signal?: AbortSignal
   readonly onEvent: (event: PreDeployEvent) => void
 }
 
 /**
- * Runs a service's `pre_deploy` command, and waits until it ends.
- * @returns `unknown` if the host stops reporting on the command. The command may still run then
- * @throws the API's error if the command does not begin
+ * Runs a service's `pre_deploy` command, and waits until it exits.
+ * @returns The command's outcome. `unknown` means that the host stopped reporting on the command, which
+ *   may still be running.
+ * @throws The API's error if the command can't be started.
  */
 export async function runPreDeploy(
   target: DeployTarget,
@@ -160,7 +168,9 @@ async function followPreDeploy(
   }
 }
 
-/** True if the error means that the local or the remote agent does not answer, or is still starting. */
+/**
+ * Returns true if the error means that the local or remote agent doesn't respond or is still starting.
+ */
 export function isSilence(failure: unknown): boolean {
   if (failure instanceof AgentUnreachableError || failure instanceof PeerUnreachableError) return true
   return failure instanceof ApiResponseError && (failure.status === 502 || failure.status === 503)

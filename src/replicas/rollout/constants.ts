@@ -1,7 +1,7 @@
-/** The longest time for which a deploy watches its first new replica. */
+/** The maximum duration of a deploy's canary check. */
 export const WATCH_MS_MAX = 3_600_000
 
-/** The host names and paths that a request of Muster's own may have. */
+/** The domains and paths that are allowed in a test request that Muster itself sends. */
 export const HOST_NAME = /^[\w.-]{1,253}$/
 export const PATH = /^\/[!-~]{0,200}$/
 

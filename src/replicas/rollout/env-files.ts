@@ -3,12 +3,15 @@ import { joinNames, messageOf } from '../../base/tools/index.ts'
 import { readEnvFiles, type ServiceSpec } from '../../host/supervisor/index.ts'
 
 /**
- * The maximum length of a variable's name in a message. The application can often write to the file, so
- * a name can be any text.
+ * The maximum length of an environment variable's name in a message. The application can often write to
+ * the file, so a name can be an arbitrary string.
  */
 const NAME_LENGTH_MAX = 64
 
-/** Reads the files of `env_file` again. @throws RefusedError if a file cannot be read */
+/**
+ * Returns a copy of `spec` with its `env_file` files freshly read.
+ * @throws `RefusedError` if a file can't be read.
+ */
 export function withCurrentEnvFiles(spec: ServiceSpec): ServiceSpec {
   try {
     return { ...spec, envFiles: readEnvFiles(spec) }
@@ -19,13 +22,13 @@ export function withCurrentEnvFiles(spec: ServiceSpec): ServiceSpec {
 }
 
 /**
- * Returns a sentence for each changed `env_file`. It names the variables that differ, but not their
- * values, which are secret.
+ * Returns a sentence for each `env_file` that changed. The sentence names the environment variables
+ * that differ, but not their values, which are secret.
  */
 export function envFileChanges(before: ServiceSpec, after: ServiceSpec): string[] {
   return (after.envFiles ?? []).flatMap(({ path, variables }) => {
     const old = before.envFiles?.find(file => file.path === path)?.variables
-    if (old === undefined) return [] // a new file is a change of the configuration
+    if (old === undefined) return [] // Adding a file is reported as a configuration change instead.
     const names = [...new Set([...Object.keys(variables), ...Object.keys(old)])]
     const changes = names
       .filter(name => variables[name] !== old[name])

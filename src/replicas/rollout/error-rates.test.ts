@@ -3,7 +3,10 @@ import type { AccessRecord } from '../../balancer/haproxy/index.ts'
 import { ErrorRates, errorsText } from './error-rates.ts'
 import { visitsIn } from './visits.ts'
 
-/** Returns ten requests of each client. @param page such as `GET /` */
+/**
+ * Returns ten requests from each client.
+ * @param page the method and path, such as `GET /`
+ */
 function visits(clients: readonly string[], page: string, status: number) {
   const [method, path] = page.split(' ')
   const request = { pool: 'web', address: 'a:1', method, path, status }

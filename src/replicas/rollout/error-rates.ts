@@ -2,21 +2,34 @@ import { formatCount, groupBy, sumOf } from '../../base/tools/index.ts'
 import type { Visit } from './responses.ts'
 import { isError, Visits } from './visits.ts'
 
-/** The servers that have answered a request. `before`: the old servers, before the deploy. */
+/**
+ * Which servers handled a request: the old servers before the deploy (`before`), the old servers during
+ * the deploy (`old`), or the new servers (`new`).
+ */
 type Version = 'before' | 'old' | 'new'
 
 const VISITORS_MAX = 1_000
-/** A release is bad only with so many errors, of so many visitors, who are such a share of all visitors. */
+/**
+ * The thresholds that must all be reached for a release to be bad: the number of errors, the number of
+ * affected clients, and their share of all clients.
+ */
 const BAD = { errors: 5, visitors: 3, share: 0.05 }
-/** Errors are the release's fault only if they hit this many times the share of visitors that the old errors hit. */
+/**
+ * Errors are only blamed on the new release if the share of affected clients is more than this many
+ * times as high as on the old servers.
+ */
 const TIMES_OLD = 3
-/** Errors of so many visitors count on any page. On a quiet site, the old servers have seen few pages. */
+/**
+ * Once this many clients get errors, the errors count even on pages that the old servers never served.
+ * This matters on a quiet site, where the old servers have served only a few pages.
+ */
 const CROWD = 5
 const NAMED_PAGES_MAX = 3
 
 /**
- * Compares the responses of the new servers of one pool with those of the old ones. It counts visitors, not
- * requests, so one address has one vote, however much it sends. Pure.
+ * Compares the error rates of a pool's new servers with those of its old servers. It counts client
+ * addresses instead of requests, so that a single client can't sway the result by sending many
+ * requests. Does no I/O.
  */
 export class ErrorRates {
   /** The number of requests to the new servers. */
@@ -26,15 +39,18 @@ export class ErrorRates {
     old: new Visits(VISITORS_MAX),
     new: new Visits(VISITORS_MAX),
   }
-  /** The URLs that an old server has failed, too, when Muster asked it. */
+  /** The URLs that also failed when Muster requested them from an old server. */
   readonly #brokenUrls = new Set<string>()
 
   add(version: Version, visit: Visit): void {
-    this.#visits[version].add({ ...visit, server: '' }) // all servers of a version count as one
+    this.#visits[version].add({ ...visit, server: '' }) // Treat all servers of a version as one.
     if (version === 'new') this.requests += visit.count
   }
 
-  /** Notes that an old server fails this request, too. */
+  /**
+   * Records that an old server also fails this request, so that the error may not be the new release's
+   * fault.
+   */
   excuse(visit: Visit): void {
     this.#brokenUrls.add(urlOf(visit))
   }
@@ -43,7 +59,10 @@ export class ErrorRates {
     return this.#visits.new.all().filter(isError)
   }
 
-  /** `doubtful`: most visitors get errors, but they are too few to tell. */
+  /**
+   * Evaluates the new release, and returns the errors that it is blamed for. `doubtful` means that most
+   * clients get errors, but there is too little data to be sure.
+   */
   verdict(): { readonly state: 'good' | 'doubtful' | 'bad'; readonly errors: readonly Visit[] } {
     const errors = this.errors().length === 0 ? [] : this.#ownErrors()
     if (errors.length === 0) return { state: 'good', errors }
@@ -58,14 +77,19 @@ export class ErrorRates {
     return { state: visitorsIn(errors) > 1 && shareOf(errors) > 0.5 ? 'doubtful' : 'good', errors }
   }
 
-  /** A page that no old server has answered may fail in both versions. If none has answered at all, each error counts. */
+  /**
+   * Keeps only the errors on pages that an old server served successfully, because any other page may
+   * fail in both versions. If the old servers got no requests at all, keeps every error.
+   */
   #onPagesThatWorked(errors: readonly Visit[]): Visit[] {
     const old = [...this.#visits.before.all(), ...this.#visits.old.all()]
     const pages = new Set(old.filter(({ status }) => status < 500).map(({ page }) => page))
     return errors.filter(({ page }) => old.length === 0 || pages.has(page))
   }
 
-  /** Returns the errors of the new servers that the old ones do not explain. */
+  /**
+   * Returns the new servers' errors, except for those that occur on the old servers at a similar rate.
+   */
   #ownErrors(): Visit[] {
     const byPage = (version: Version) => groupBy(this.#visits[version].all(), ({ page }) => page)
     const [fresh, others] = [byPage('new'), [byPage('before'), byPage('old')]]
@@ -77,19 +101,24 @@ export class ErrorRates {
     const own: Visit[] = []
     const restOfSite = new Set([fresh, ...others].flatMap(all => [...all.keys()]))
     for (const [page, all] of groupBy(this.errors(), visit => visit.page)) {
-      // Muster's request has no query and no cookie. It proves nothing about a page that has worked for visitors.
+      // Muster's test request has no query string or cookie. Its failure on an old server therefore
+      // proves nothing if the page worked for real clients.
       const good = others.flatMap(other => other.get(page) ?? []).filter(visit => !isError(visit))
       const hasWorked = visitorsIn(good) > 1
       const errors = all.filter(visit => hasWorked || !this.#brokenUrls.has(urlOf(visit)))
       if (isWorseOn([page], errors)) own.push(...errors)
       else restOfSite.delete(page)
     }
-    // An outage of a database hits both versions, but perhaps on different pages.
+    // Also compare the site as a whole, because a database outage affects both versions, but possibly
+    // on different pages.
     return isWorseOn([...restOfSite], own) ? own : []
   }
 }
 
-/** Names the number of errors and of their addresses, and the pages that most addresses have asked for. */
+/**
+ * Describes the errors: how many there are, how many client addresses they affected, and the pages that
+ * failed for the most clients.
+ */
 export function errorsText(errors: readonly Visit[]): string {
   const pages = [...groupBy(errors, ({ page, status }) => `${page} (${status})`)]
     .sort(([, a], [, b]) => visitorsIn(b) - visitorsIn(a))
@@ -104,7 +133,10 @@ export function urlOf({ host = '', path = '' }: Pick<Visit, 'host' | 'path'>): s
   return host + path
 }
 
-/** Returns the share of visitors who got an error. One of them is left out, because that visitor may want to hide a bad release. */
+/**
+ * Returns the fraction of clients that got an error. One affected client isn't counted, because an
+ * attacker could cause errors on the old servers to hide a bad release.
+ */
 function errorShareOf(visits: readonly Visit[]): number {
   return Math.max(0, visitorsIn(visits.filter(isError)) - 1) / Math.max(1, visitorsIn(visits))
 }

@@ -1,12 +1,15 @@
 /**
- * rollout: gives an application its new release, host by host. The agent runs a deploy as a job, so the
- * deploy outlives the command that has started it. This module prints nothing: it keeps a state and events,
- * which commands follow. If the agent ends, the event log records how far the deploy got.
- * - On the host that runs the deploy: `jobs.ts` starts it, and `release-deploy.ts` carries it out through the
- *   interface in `hosts.ts`. `judgement.ts` judges the responses. `progress.ts` reports to the balancers.
- * - On the balancers: `reported-deploys.ts` shows the deploy, and accepts requests to stop it.
- * - On each host of a service: `pre-deploys.ts` runs its `pre_deploy` command. `rollout.ts` and
- *   `restarts.ts` report how far its instances are replaced, also after `muster restart` and `muster apply`.
+ * Rolls out an application's new release, host by host. The agent runs a deploy as a job, so the deploy
+ * continues even if the command that started it exits. This module prints nothing. Instead, it keeps a
+ * state and a list of events, which commands poll. If the agent exits, the event log records how far
+ * the deploy got.
+ * - On the host that runs the deploy, `jobs.ts` starts the job, and `release-deploy.ts` carries it out
+ *   through the interface in `hosts.ts`. `judgement.ts` runs the canary check, and `progress.ts`
+ *   reports the progress to the load balancers.
+ * - On the load balancers, `reported-deploys.ts` shows the deploy and accepts requests to stop it.
+ * - On each host of a service, `pre-deploys.ts` runs the `pre_deploy` command. `rollout.ts` and
+ *   `restarts.ts` report the progress of replacing the service's instances, including after
+ *   `muster restart` and `muster apply`.
  */
 export { envFileChanges, withCurrentEnvFiles } from './env-files.ts'
 export type { ReportedDeploys } from './reported-deploys.ts'

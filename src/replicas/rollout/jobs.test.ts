@@ -1,4 +1,7 @@
-/** Whole deploys on the agent of `a`. The hosts `a`, `b` and `c` are scripted, and `c` is the balancer. */
+/**
+ * Runs whole deploys on the agent of host `a`. The responses of the hosts `a`, `b` and `c` are
+ * scripted, and `c` is the load balancer.
+ */
 import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../test/support/index.ts'
@@ -29,7 +32,10 @@ const HANGS_AT_B: Script = { 'GET /v1/rollout': node => (node === 'b' ? STARTING
 
 function standUp(script: Script = {}, saved: { states: DeployState[] | Error } = { states: [] }) {
   const clock = new VirtualClock()
-  /** The migration, and the hosts in the order of their switch. */
+  /**
+   * What has happened so far, in order: `migration`, and the name of each host that switched to the new
+   * release.
+   */
   const steps: string[] = []
   const history: string[] = []
   const responses: Script = {

@@ -17,7 +17,10 @@ interface JobsDeps {
   readonly file: StateFile<DeployState[]>
 }
 
-/** The latest deploy of an application on this agent. It gets a `DeployRecord` as soon as it runs. */
+/**
+ * An application's latest deploy on this agent. Its `DeployRecord` is only created once the deploy
+ * starts running.
+ */
 interface Job {
   readonly id: string
   readonly interrupt: AbortController
@@ -25,15 +28,17 @@ interface Job {
 }
 
 const RUNNING_MAX = 16
-/** The number of ended deploys that are kept, for commands that still follow them. */
+/** How many finished deploys are kept for commands that are still following them. */
 const ENDED_MAX = 8
 
-/** Runs the deploys that commands on this host have started, one for each application. */
+/**
+ * Runs the deploys that were started by commands on this host, at most one per application at a time.
+ */
 export class DeployJobs {
   readonly #deps: JobsDeps
   /** The running deploys, by application. */
   readonly #jobs = new Map<string, Job>()
-  /** The records of the deploys, by id. The oldest is first. */
+  /** The deploy records by ID, oldest first. */
   readonly #records = new Map<string, DeployRecord>()
   readonly #runs = new Set<Promise<void>>()
   readonly #agentStop = new AbortController()
@@ -43,9 +48,9 @@ export class DeployJobs {
   }
 
   /**
-   * Loads the deploys that the previous agent has saved. For each unfinished deploy, records in the
-   * event log how far it got. It is not resumed, because the files on the hosts may have changed. Never
-   * rejects.
+   * Loads the deploys that the previous agent saved, and records in the event log how far each
+   * unfinished deploy got. Unfinished deploys aren't resumed, because the files on the hosts may have
+   * changed. Never rejects.
    */
   async load(): Promise<void> {
     const { file, reported, log } = this.#deps
@@ -66,9 +71,10 @@ export class DeployJobs {
   }
 
   /**
-   * Starts the deploy of an offered release. If a deploy of this application already runs on any host,
+   * Starts deploying an offered release. If the application is already being deployed from any host,
    * returns that deploy instead.
-   * @throws RefusedError. Nothing is changed then
+   * @throws `RefusedError` if the agent is stopping, too many deploys are running, or the ID is taken.
+   *   Nothing is changed in that case.
    */
   begin(request: ReleaseRequest, deploy: Deploy): Promise<DeployBegun> {
     const { id, application } = request
@@ -88,8 +94,8 @@ export class DeployJobs {
   }
 
   /**
-   * Returns the progress of a deploy. Without an id, uses the application's newest deploy.
-   * @throws NotFoundError
+   * Returns the progress of a deploy, or of the application's newest deploy if no ID is given.
+   * @throws `NotFoundError` if this agent has no record of the deploy.
    */
   async report({ service, id, after, wait }: RequestOf<'GET /internal/deploy'>): Promise<DeployReport> {
     const record = [...this.#records.values()].findLast(
@@ -109,7 +115,9 @@ export class DeployJobs {
     for (const job of this.#jobs.values()) if (job.id === id) job.interrupt.abort()
   }
 
-  /** Aborts all deploys, and reports that to the balancers and the event log. Can be called twice. */
+  /**
+   * Aborts all deploys, and reports that to the load balancers and the event log. Safe to call twice.
+   */
   async stop(): Promise<void> {
     this.#agentStop.abort(new Error('the agent running the deploy is stopping'))
     await Promise.all(this.#runs)
@@ -128,8 +136,9 @@ export class DeployJobs {
   }
 
   /**
-   * Looks for a deploy of the application that another host runs. Ignores hosts that do not answer. This
-   * is no lock: if two deploys begin in the same moment, the hosts refuse the lease of one.
+   * Looks for a running deploy of the application on another host, ignoring hosts that don't respond.
+   * This is not a lock. If two deploys start at the same moment, the hosts refuse to give one of them a
+   * lease.
    */
   async #findElsewhere(service: string): Promise<DeployBegun | undefined> {
     const { hosts, node } = this.#deps

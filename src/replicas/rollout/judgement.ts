@@ -7,10 +7,10 @@ import { LOOP_STATUS } from '../../balancer/probes/index.ts'
 import type { Judged, PoolTraffic, Visit } from './responses.ts'
 import { isError } from './visits.ts'
 
-/** A host of the deploy, as the job knows it at the moment. */
+/** The current state of a host that takes part in the deploy. */
 export interface JudgedHost {
   readonly node: string
-  /** How far the host has switched its servers. */
+  /** The progress of switching the host's servers to the new release. */
   readonly servers: 'not-begun' | 'begun' | 'done'
   readonly services: LeaseReport['services']
   readonly domains: readonly Domain[]
@@ -25,39 +25,49 @@ interface JudgementDeps {
 
 type Server = PoolTraffic['servers'][number] & {
   readonly balancer: string
-  /** Undefined if the server may be either. */
+  /** The release that the server runs, or undefined if that can't be determined. */
   readonly version: 'old' | 'new' | undefined
 }
 
-/** A GET of Muster's own. */
+/** A GET request that Muster sends to test a server. */
 interface Page extends Pick<Visit, 'host'> {
   readonly path: string
   readonly isHttps: boolean
 }
 
-/** The last statuses of a page. A status is undefined if no such server could be asked. */
+/**
+ * The HTTP statuses that a new server (`status`) and an old server (`oldStatus`) last returned for a
+ * page. A status is undefined if no such server could be queried.
+ */
 interface Comparison {
   readonly status?: number | undefined
   readonly oldStatus?: number | undefined
 }
 
 const LOOK_TIMEOUT_MS = 5_000
-/** The longest wait for a response of any balancer. */
+/** How long to wait for at least one load balancer to respond. */
 const BALANCER_WAIT = { pauseMs: 500, timeoutMs: 15_000 }
 const OWN_REQUEST_MS = 25_000
 const OWN_REQUESTS_AT_ONCE_MAX = 8
-/** The switch waits this long for the old servers' responses. The release may be the repair of a page that hangs. */
+/**
+ * How long to wait for the old servers' responses before switching. The wait is short because the new
+ * release may be the fix for a page that hangs.
+ */
 const OLD_RESPONSE_MS = 2_000
-/** A page must differ this often in a row. One that fails at random in both versions does so once in 1,000 tries. */
+/**
+ * How many times in a row a page must fail on a new server and work on an old one. A page that fails at
+ * random in both releases does that in at most 1 of 1,000 comparisons.
+ */
 const ROUNDS = 5
-/** The limits for the failed requests of visitors that Muster repeats. */
+/** How many failed client requests Muster replays, per client and per deploy. */
 const REPEATS_MAX = { ofVisitor: 2, ofDeploy: 30 }
-/** A watch may end early after this many requests. */
+/** The canary check may finish early after the new servers have handled this many requests. */
 const ENOUGH_REQUESTS = 100
 
 /**
- * Judges a release by its responses (docs/internals/deploys.md). It is bad if the old servers answer a
- * request of Muster's own better than the new ones, or if `ErrorRates` says so of the visitors' requests.
+ * Runs the canary check for a release (docs/internals/deploys.md). The release fails if one of Muster's
+ * test requests fails on the new servers but works on the old ones, or if `ErrorRates` finds too many
+ * errors in live traffic.
  */
 export class Judgement {
   readonly #hosts: readonly JudgedHost[]
@@ -67,16 +77,24 @@ export class Judgement {
   readonly #rates: ReadonlyMap<string, ErrorRates>
   readonly #looks = new JobQueue()
   readonly #ownRequests = new JobQueue(OWN_REQUESTS_AT_ONCE_MAX)
-  /** How far the access log was read, for each balancer that has answered. */
+  /**
+   * The position up to which the access log has been read, for each load balancer that has responded.
+   */
   readonly #positions = new Map<string, number | undefined>()
-  /** The servers that have run before their host's switch. See `keyOf`. */
+  /**
+   * The servers that already existed before their host switched to the new release, as keys from
+   * `keyOf`.
+   */
   readonly #former = new Set<string>()
   #servers: readonly Server[] = []
   #areBalancersLost = false
-  /** The status of each domain before the switch, by URL. On a single host, no old server is left to ask. */
+  /**
+   * The HTTP status of each domain before the switch, by URL. It is saved because no old server remains
+   * to compare with if there is only one host.
+   */
   readonly #oldStatuses = new Map<string, Promise<number | undefined>>()
   readonly #statuses = new Map<string, number>()
-  /** The visitor of each request that was repeated, by URL. */
+  /** Maps the URL of each replayed request to the client that originally sent it. */
   readonly #repeated = new Map<string, string>()
   readonly #repeating = new Set<Promise<void>>()
 
@@ -88,18 +106,21 @@ export class Judgement {
     this.#rates = new Map(hosts.flatMap(changedPoolsOn).map(pool => [pool, new ErrorRates()]))
   }
 
-  /** True while most visitors get errors, but they are too few to tell. */
+  /** True while most clients get errors, but there is too little data to fail the release. */
   get isInDoubt(): boolean {
     return [...this.#rates.values()].some(rates => rates.verdict().state === 'doubtful')
   }
 
-  /** True if a longer watch would tell little: nobody asks the new servers, or many have. */
+  /**
+   * True if a longer canary check would reveal little, because each pool's new servers got either no
+   * requests or plenty of them.
+   */
   get hasSeenEnough(): boolean {
     const counts = [...this.#rates.values()].map(rates => rates.requests)
     return this.#repeating.size === 0 && counts.every(count => count === 0 || count >= ENOUGH_REQUESTS)
   }
 
-  /** Learns how the old servers answer. Call it before any server switches. */
+  /** Records how the old servers respond, as a baseline. Call it before any server is switched. */
   async begin(): Promise<void> {
     const { clock, signal } = this.#deps
     await this.#waitForBalancer()
@@ -108,17 +129,22 @@ export class Judgement {
       this.#oldStatuses.set(urlOf(page), this.#send(this.#serverOf(domain.oldPool, 'old'), page))
     }
     const limit = { clock, signal, timeoutMs: OLD_RESPONSE_MS, timeoutError: () => new Error('late') }
-    // Only the time limit or an abort rejects. A late response still counts in `#compare`.
+    // This only rejects on a timeout or an abort. `#compare` can still use a response that arrives
+    // late.
     await withTimeout(Promise.all(this.#oldStatuses.values()), limit).catch(() => undefined)
   }
 
-  /** Judges the requests of visitors since the last look. @returns false if all balancers are silent */
+  /**
+   * Evaluates the client requests since the last call, and fails the deploy if the release is bad.
+   * @returns False if no load balancer responded.
+   */
   look(): Promise<boolean> {
     return this.#looks.run(async () => {
       const hasAnswer = await this.#read()
       for (const [pool, rates] of this.#rates) {
         if (rates.verdict().state !== 'bad') continue
-        await Promise.all(this.#repeating) // they may show that a page fails in both versions
+        // Wait for the replayed requests, which may show that a page fails in both releases.
+        await Promise.all(this.#repeating)
         const { state, errors } = rates.verdict()
         if (state === 'bad') this.#fail(pool, `the new servers answered with ${errorsText(errors)}`)
       }
@@ -126,7 +152,10 @@ export class Judgement {
     })
   }
 
-  /** Asks a new server for `/` of each domain that has one, unless that was done before. */
+  /**
+   * Requests `/` of each untested domain from a new server, and fails the deploy if the page worked on
+   * the old servers but now returns an error.
+   */
   async askDomains(): Promise<void> {
     const open = this.#domains.filter(({ name }) => !this.#statuses.has(name))
     if (open.length === 0) return
@@ -147,7 +176,10 @@ export class Judgement {
     await Promise.all(open.map(ask))
   }
 
-  /** Returns what has tested the release. */
+  /**
+   * Returns a summary of how the release was tested: the domains that were requested, and the live
+   * traffic.
+   */
   evidence(): Judged {
     const rates = [...this.#rates.values()]
     const errors = rates.flatMap(each => each.errors())
@@ -161,7 +193,10 @@ export class Judgement {
     }
   }
 
-  /** Looks until a balancer answers. After one wait in vain, the deploy waits no more until one has answered. */
+  /**
+   * Polls until a load balancer responds. If that times out, later calls return immediately until a
+   * load balancer has responded again.
+   */
   async #waitForBalancer(): Promise<void> {
     const { clock, signal } = this.#deps
     if (this.#areBalancersLost || (await poll(() => this.look(), { ...BALANCER_WAIT, clock, signal })))
@@ -175,13 +210,14 @@ export class Judgement {
     const ofDomains = this.#domains.flatMap(({ pool, oldPool = pool }) => [pool, oldPool])
     const pools = [...new Set([...this.#rates.keys(), ...ofDomains])].join()
     const balancers = pools === '' ? [] : aliveBalancers(hosts)
-    // A host counts as done only for the requests that come after it.
+    // Take this list before reading the traffic, so that a host only counts as switched for requests
+    // that were read after it finished.
     const done = this.#hosts.filter(({ servers }) => servers === 'done')
     const read = async (balancer: string) => {
       const request = { pools, after: this.#positions.get(balancer) }
       const traffic = await hosts
         .ask(balancer, 'GET /internal/pool-traffic', request, { signal, timeoutMs: LOOK_TIMEOUT_MS })
-        .catch(() => undefined) // the next look reads from the same position
+        .catch(() => undefined) // The next poll reads from the same position.
       return traffic === undefined ? [] : [{ balancer, traffic }]
     }
     const responses = (await Promise.all(balancers.map(read))).flat()
@@ -205,14 +241,18 @@ export class Judgement {
     const host = this.#switchedHostOf(server)
     if (host === undefined) return 'old'
     if (!this.#former.has(keyOf(server))) return 'new'
-    // With a fixed port, the new server has the address of the old one.
+    // With a fixed port, the new server has the same address as the old one. If the host finished
+    // switching and no new address appeared, the server must be new.
     const beside = all.filter(({ node, pool }) => node === server.node && pool === server.pool)
     return done.includes(host) && beside.every(each => this.#former.has(keyOf(each)))
       ? 'new'
       : undefined
   }
 
-  /** Returns the host of a server, if that host has begun to change the server's pool. */
+  /**
+   * Returns the host of a server if that host has started switching the server's pool to the new
+   * release.
+   */
   #switchedHostOf({ node, pool }: PoolTraffic['servers'][number]): JudgedHost | undefined {
     return this.#hosts.find(
       host => host.node === node && host.servers !== 'not-begun' && changedPoolsOn(host).includes(pool),
@@ -236,7 +276,10 @@ export class Judgement {
     }
   }
 
-  /** Repeats a visitor's failed GET in the background, if an old server can tell whose fault that is. */
+  /**
+   * Replays a client's failed GET request against a new and an old server in the background, to find
+   * out whether the new release caused the error. Does nothing if no old server is available.
+   */
   #repeat(pool: string, visit: Visit): void {
     const { host, path, visitor } = visit
     if (path === undefined || this.#repeated.has(urlOf(visit))) return
@@ -254,7 +297,8 @@ export class Judgement {
       this.#repeating.delete(repeating)
       if (!isError({ status }) || oldStatus === undefined) return
       if (oldStatus >= 500) rates.excuse(visit)
-      // After a 404, the page is new. One visitor's bad request for it must not fail the release.
+      // A 4xx from the old server suggests that the page is new. One client's bad request for a new
+      // page must not fail the release.
       else if (oldStatus < 400) {
         const errors = errorsText(rates.errors())
         this.#fail(pool, `${differenceText(visit.page, comparison)}. Live traffic had ${errors}`)
@@ -263,9 +307,13 @@ export class Judgement {
     this.#repeating.add(repeating)
   }
 
-  /** Asks a new and an old server in turn, until the old one does no better, or `ROUNDS` times. */
+  /**
+   * Requests a page from a new and an old server alternately. Stops as soon as the new server succeeds
+   * or the old server fails too, or after `ROUNDS` rounds.
+   */
   async #compare(page: Page, { pool, oldPool }: Pick<Domain, 'pool' | 'oldPool'>): Promise<Comparison> {
-    // The servers of an unchanged pool belong to both releases. They are asked when all others have switched.
+    // The servers of an unchanged pool belong to both releases. They are only tested once all hosts
+    // have started switching.
     const isLast = this.#hosts.every(({ servers }) => servers !== 'not-begun')
     const version = !this.#rates.has(pool) && isLast ? 'old' : 'new'
     for (let round = 1; ; round++) {
@@ -277,7 +325,10 @@ export class Judgement {
     }
   }
 
-  /** Picks a server that takes traffic. A new server that was drained or ejected must answer, too. */
+  /**
+   * Chooses a server to send a test request to, preferring one in rotation. A new server is tested even
+   * if it was drained or ejected.
+   */
   #serverOf(pool: string | undefined, version: 'old' | 'new'): Server | undefined {
     const servers = this.#servers.filter(server => server.pool === pool && server.version === version)
     const ready = servers.filter(({ isReady }) => isReady)
@@ -285,7 +336,11 @@ export class Judgement {
     return ready.find(server => this.#switchedHostOf(server) === undefined)
   }
 
-  /** @returns the status. Undefined if the balancer could not send the request, which says nothing about the release */
+  /**
+   * Sends a test request to a server through its load balancer.
+   * @returns The HTTP status, or undefined if the request couldn't be sent, which says nothing about
+   *   the release.
+   */
   async #send(server: Server | undefined, page: Page): Promise<number | undefined> {
     if (server === undefined) return undefined
     const { hosts, signal } = this.#deps
@@ -305,18 +360,27 @@ export function changedPoolsOn({ services }: JudgedHost): string[] {
   return services.flatMap(({ isChanged, pool }) => (isChanged && pool !== undefined ? pool : []))
 }
 
-/** Identifies a server on all balancers. They may reach it under different IP addresses. */
+/**
+ * Returns a key that identifies a server across all load balancers. It omits the IP address, because
+ * load balancers may reach the same server at different addresses.
+ */
 function keyOf({ pool, node, address }: PoolTraffic['servers'][number]): string {
   return `${pool} ${node} ${address.split(':').at(-1)}`
 }
 
-/** Returns the first page of a domain. For `*`, the balancer sends its own address as the host. */
+/**
+ * Returns the request for a domain's root page. For the domain `*`, the host is left undefined, and the
+ * load balancer sends its own address instead.
+ */
 function pageOf({ name, isHttps }: Domain): Page {
   const { host, path } = splitDomain(name)
   return { host: host === '*' ? undefined : host.replace('*', 'www'), path: `${path}/`, isHttps }
 }
 
-/** Without a host in the access log, any domain will do. */
+/**
+ * Returns true if the domain matches the request's host. If the access log has no host for the request,
+ * every domain matches.
+ */
 function covers(domain: Domain, host: string | undefined): boolean {
   const name = splitDomain(domain.name).host
   return host === undefined || host === name || (name.startsWith('*.') && host.endsWith(name.slice(1)))

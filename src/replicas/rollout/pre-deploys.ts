@@ -12,7 +12,10 @@ export interface PreDeploysDeps {
   readonly random: Random
   readonly supervisor: Supervisor
   readonly eventLog: Pick<EventLog, 'append'>
-  /** Returns the services as an offered deploy would make them. @throws NotFoundError, ConfigError */
+  /**
+   * Returns the application's services as they would be configured by an offered deploy.
+   * @throws `NotFoundError` or `ConfigError`.
+   */
   readonly offeredServices: (application: string, deploy: number) => readonly ServiceSpec[]
 }
 
@@ -22,7 +25,10 @@ interface PreDeploy {
   end?: RunEnd
 }
 
-/** Runs the command `pre_deploy` of this host's services when a deploy asks, and never by itself. */
+/**
+ * Runs the `pre_deploy` commands of this host's services. A command only runs when a deploy requests
+ * it.
+ */
 export class PreDeploys {
   readonly #deps: PreDeploysDeps
   /** The last run of each service. */
@@ -33,8 +39,10 @@ export class PreDeploys {
   }
 
   /**
-   * Starts the `pre_deploy` command that a service has in an offered deploy, and returns the id of the run.
-   * @throws NotFoundError; RefusedError if the service has no such command, or if it runs already
+   * Starts a service's `pre_deploy` command, as configured in an offered deploy, and returns the ID of
+   * the run.
+   * @throws `NotFoundError` if the service doesn't exist, or `RefusedError` if it has no such command
+   *   or the command is already running.
    */
   begin({ service, deploy, user: actor = 'operator' }: RequestOf<'POST /internal/pre-deploy'>) {
     const { node, random, supervisor, eventLog, offeredServices } = this.#deps
@@ -62,7 +70,10 @@ export class PreDeploys {
     return { id: preDeploy.id }
   }
 
-  /** @throws NotFoundError if this agent has not begun that run */
+  /**
+   * Returns the state of a `pre_deploy` run, and its output after the first `after` lines.
+   * @throws `NotFoundError` if this agent didn't start that run.
+   */
   report(id: string, after: number): PreDeployReport {
     const { run, end } = this.#find(id)
     if (end === undefined) return { state: 'running', ...run.outputAfter(after) }

@@ -1,4 +1,6 @@
-/** Reports the progress of a deploy to the balancers. There, people can see the deploy and stop it. */
+/**
+ * Reports a deploy's progress to the load balancers, where operators can see the deploy and stop it.
+ */
 import { setMaxListeners } from 'node:events'
 import { type Clock, joinNames, type Log, messageOf, sleep } from '../../base/tools/index.ts'
 import type { DeployHosts } from './hosts.ts'
@@ -11,29 +13,30 @@ interface ProgressDeps {
   readonly log: Log
   readonly clock: Clock
   /**
-   * This agent's own list of deploys. It receives the progress directly. So the local event log records
-   * the deploy, and an operator can stop the deploy without a balancer.
+   * This agent's own list of deploys, which receives the progress directly. That way, the local event
+   * log records the deploy, and an operator can stop it even without a load balancer.
    */
   readonly reported: ReportedDeploys
 }
 
 const REPORT_EVERY_MS = 1_000
 /**
- * The longest wait for a balancer's response. After a timeout, the deploy does not wait for that balancer
- * until it answers again.
+ * How long to wait for a load balancer's response. After a timeout, the deploy no longer waits for that
+ * load balancer until it responds again.
  */
 const SEND_TIMEOUT_MS = 500
 const NAMES_MAX = 3
 const PROBLEM_CHARACTERS_MAX = 200
 
 /**
- * Reports the progress of one deploy each second. A dead or frozen balancer does not fail the deploy.
+ * Reports the progress of one deploy every second. A dead or frozen load balancer doesn't cause the
+ * deploy to fail.
  */
 export class ProgressReporter implements Disposable {
-  /** The person who has stopped the deploy. */
+  /** The user who stopped the deploy, if any. */
   stoppedBy: string | undefined
   readonly #deps: ProgressDeps
-  /** This node and the balancers. */
+  /** The nodes that receive the reports: this node and the load balancers. */
   readonly #nodes: readonly string[]
   readonly #late = new Set<string>()
   readonly #ended = new AbortController()
@@ -41,7 +44,7 @@ export class ProgressReporter implements Disposable {
 
   constructor(balancers: readonly string[], deps: ProgressDeps) {
     this.#deps = deps
-    setMaxListeners(0, this.#ended.signal) // each balancer has a request and a pause
+    setMaxListeners(0, this.#ended.signal) // Each load balancer adds listeners for its requests and its pauses.
     this.#nodes = [...new Set([deps.node, ...balancers])]
     for (const node of this.#nodes) void this.#repeat(node)
   }
@@ -98,7 +101,10 @@ export class ProgressReporter implements Disposable {
   }
 }
 
-/** Sums up a deploy for balancers and the history. @param next the hosts that are about to begin */
+/**
+ * Summarizes a deploy for the load balancers and the event log.
+ * @param next The hosts that are about to start switching.
+ */
 export function progressOf(state: DeployState, next: readonly string[] = []): DeployProgress {
   const { id, service, number, user, hosts, unchanged, preDeploy, preDeployHost, end } = state
   const running = [...hosts.filter(host => host.state === 'running').map(({ node }) => node), ...next]

@@ -2,12 +2,12 @@ import * as z from 'zod'
 import type { DeployEvent, DeployReport } from './responses.ts'
 import type { Clock } from '../../base/tools/index.ts'
 
-/** How far a deploy has come. */
+/** The progress of a deploy, without its events. */
 export type DeployState = Omit<DeployReport, 'events' | 'count'>
 
 /**
- * The schema of the file that keeps the last deploys for the next agent. It checks only the fields that
- * the agent needs in order to start.
+ * The schema of the file in which recent deploys are saved for the next agent. It only validates the
+ * fields that the agent needs in order to start.
  */
 export const SavedDeploys = z
   .array(
@@ -23,8 +23,8 @@ export const SavedDeploys = z
   .transform((saved: unknown) => saved as DeployState[])
 
 /**
- * The size limit for the events of one deploy. Above it, the oldest events are dropped. A migration
- * can write endless output.
+ * The size limit for the events of one deploy, above which the oldest events are dropped. The limit is
+ * needed because a migration can produce unlimited output.
  */
 const EVENT_CHARACTERS_MAX = 512 * 1024
 
@@ -32,7 +32,7 @@ const EVENT_CHARACTERS_MAX = 512 * 1024
 export class DeployRecord {
   #state: DeployState
   readonly #events: { readonly event: DeployEvent; readonly characters: number }[] = []
-  /** The number of all events, also of those that are no longer kept. */
+  /** The total number of events, including those that were dropped. */
   #count = 0
   #characters = 0
   readonly #waiting = new Set<() => void>()
@@ -71,8 +71,8 @@ export class DeployRecord {
   }
 
   /**
-   * Waits for the next change, but at most `waitMs`. Returns at once if the deploy has ended, or has
-   * more than `after` events.
+   * Waits up to `waitMs` for the next change. Returns immediately if the deploy has finished or already
+   * has more than `after` events.
    */
   async waitForNews(after: number, waitMs: number, clock: Clock): Promise<void> {
     if (this.#count > after || this.#state.end !== undefined) return

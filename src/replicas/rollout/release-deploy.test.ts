@@ -7,7 +7,10 @@ import { ReleaseDeploy } from './release-deploy.ts'
 
 const STAGE_OF = { web: 'servers', api: 'servers', jobs: 'all' }
 
-/** @param running for each host, the service of each replica that it runs */
+/**
+ * Runs a deploy against fake hosts, and returns its events.
+ * @param running for each host, the service name of every replica that it runs
+ */
 async function eventsOf(running: Record<string, string[]>, unchangedHost = ''): Promise<DeployEvent[]> {
   const [clock, hosts, never] = [new VirtualClock(), Object.keys(running), new AbortController().signal]
   const state = { id: 'id', service: 'shop', user: 'ann', since: '' }
@@ -51,7 +54,10 @@ async function watchedHosts(running: Record<string, string[]>): Promise<string[]
   return (await eventsOf(running)).flatMap(event => (event.code === 'host-watched' ? event.node : []))
 }
 
-/** Returns the replicas that have run the release, in their order. */
+/**
+ * Returns the host and service of each replica that ran the new release, in the order in which they
+ * switched.
+ */
 async function switchesOf(...args: Parameters<typeof eventsOf>): Promise<string[]> {
   return (await eventsOf(...args)).flatMap(event =>
     event.code === 'host-ended' && event.host.why.code !== 'rollout-no-replica'

@@ -22,73 +22,101 @@ interface ReleaseDeps {
   readonly reporter: Pick<ProgressReporter, 'report' | 'stoppedBy'>
   /** Saves the record for the next agent. Never rejects. */
   readonly save: () => Promise<void>
-  /** Aborted by Ctrl-C. All hosts go back. */
+  /** Aborts when the user presses Ctrl-C, which makes all hosts roll back. */
   readonly interrupt: AbortSignal
-  /** Aborted when the agent stops. All hosts are told to go back, and nobody waits for them. */
+  /**
+   * Aborts when the agent stops. All hosts are then told to roll back, but the job doesn't wait for
+   * them.
+   */
   readonly agentStop: AbortSignal
 }
 
 /** One host of the deploy. */
 interface Host {
   readonly node: string
-  /** Aborted when the host has been silent for `SILENCE_MS`. */
+  /** Aborted once the host hasn't responded for `SILENCE_MS`. */
   readonly loss: AbortController
-  /** Aborted by the loss, and when the leases end. */
+  /** Aborts when contact with the host is lost, or when the deploy fails or finishes. */
   readonly signal: AbortSignal
   stage: Stage
-  /** The services that this host tries for all hosts. */
+  /** The services whose new version this host tests on behalf of all hosts. */
   tries: readonly string[]
   servers: JudgedHost['servers']
   services: LeaseReport['services']
   domains: JudgedHost['domains']
-  /** The renewals since the host's last response. Undefined before the first request. */
+  /**
+   * The number of lease renewals sent since the host last responded. Undefined before the first
+   * request.
+   */
   unanswered?: number
-  /** Why the last request has got no response. */
+  /** The reason why the last request got no response. */
   silence?: string | undefined
 }
 
 /** Hosts that switch at the same time. */
 interface Group {
   readonly hosts: readonly Host[]
-  /** `workers`: the hosts keep their stage, and switch only the workers that they try. */
+  /**
+   * The lease stage to advance to. With `workers`, the hosts stay in their current stage and only
+   * switch the workers that they are testing.
+   */
   readonly stage: Stage | 'workers'
 }
 
 type Wish = RequestOf<'POST /internal/lease'>['stage']
 
 const RENEW_MS = LEASE_MS / 10
-/** The job counts this time in renewals, so a pause of its own host is not the silence of another. */
+/**
+ * How long a host may fail to respond before it counts as lost. The job measures this by counting
+ * renewals, so that a pause of its own host isn't mistaken for another host's failure.
+ */
 const SILENCE_MS = 6 * RENEW_MS
-/** A step that takes longer hangs. Without a limit, it would block all later deploys. */
+/** The timeout for one step. Without it, a step that hangs would block all later deploys. */
 const STEP_MS_MAX = 300_000
 const ASK_MS = 5_000
 const LOOK_MS = 500
 /**
- * The default watch. It takes at least `minMs`, for a crash in the first seconds. Then it ends when
- * the judgement has seen enough. While that is in doubt, the watch goes on until `doubtMs`.
+ * The default duration of the canary check. It lasts at least `minMs` to catch early crashes, and then
+ * ends once it has seen enough traffic, or after `maxMs`. While the result is inconclusive, it
+ * continues for up to `doubtMs`.
  */
 const WATCH = { minMs: 3_000, maxMs: 10_000, doubtMs: 70_000 }
 
 /**
- * Tries an offered release on all hosts of an application, stage by stage (docs/decisions/0054). It keeps
- * no state that matters: if it dies, its leases expire, and the hosts go back by themselves.
+ * Deploys an offered release to all hosts of an application, stage by stage (docs/decisions/0054).
+ * Recovery doesn't depend on this object's state: if the job dies, its leases expire and the hosts roll
+ * back on their own.
  */
 export class ReleaseDeploy {
   readonly #request: ReleaseRequest
   readonly #deploy: Deploy
   readonly #deps: ReleaseDeps
-  /** In the order of their names, so that two deploys cannot wait for each other. */
+  /**
+   * The hosts, sorted by name. Leases are acquired in this order, so that two deploys can't deadlock.
+   */
   readonly #hosts: readonly Host[]
-  /** Aborted by the first failure, and when the leases end. */
+  /** Aborted on the first failure or stop request, or once the release has passed all stages. */
   readonly #over = new AbortController()
-  /** Aborted when all hosts have completed the deploy, or gone back. The leases are renewed until then. */
+  /**
+   * Aborted once every host has either completed the deploy or rolled back. The leases are renewed
+   * until then.
+   */
   readonly #ended = new AbortController()
   readonly #signal: AbortSignal
-  /** Undefined until the migration has run, and if the operator ignores errors. */
+  /**
+   * The canary check. Undefined until the migration has run, or if the operator passed
+   * `--ignore-errors`.
+   */
   #judgement: Judgement | undefined
-  /** The services whose new version has run. A host is watched if it is the first to run one. */
+  /**
+   * The services whose new version has already run on some host. The first host that runs a service's
+   * new version gets a canary check.
+   */
   readonly #seenRunning = new Set<string>()
-  /** True when a host has run the release for the whole watch. Only then may a host be lost. */
+  /**
+   * True once a host has run the release for a whole canary check. Until then, losing a host fails the
+   * deploy.
+   */
   #isProved = false
 
   constructor(request: ReleaseRequest, deploy: Deploy, deps: ReleaseDeps) {
@@ -114,7 +142,10 @@ export class ReleaseDeploy {
     })
   }
 
-  /** Resolves when the deploy is over, and its outcome is in the record. Never rejects. */
+  /**
+   * Runs the deploy. Resolves when the deploy has finished and its outcome is in the record. Never
+   * rejects.
+   */
   async run(): Promise<void> {
     const { record, reporter, save } = this.#deps
     await Promise.all([save(), reporter.report(progressOf(record.state))])
@@ -129,13 +160,17 @@ export class ReleaseDeploy {
     this.#over.abort()
     await (isComplete ? this.#spread() : this.#goBack())
     this.#ended.abort()
-    // A command that sees the end must find it in the history, too.
+    // Report the outcome before updating the record, so that the event log already has it when a
+    // command sees that the deploy finished.
     await reporter.report(progressOf({ ...record.state, end }))
     record.update({ end, stoppedBy: reporter.stoppedBy })
     await save()
   }
 
-  /** Resolves when this host has saved that the deploy is complete. From then on there is no way back. */
+  /**
+   * Takes the hosts through all stages of the deploy. Resolves once this host has saved the deploy as
+   * complete, after which the deploy can no longer roll back.
+   */
   async #try(): Promise<void> {
     for (const host of this.#hosts) await this.#open(host)
     await this.#advance(this.#hosts, 'prepared')
@@ -147,7 +182,8 @@ export class ReleaseDeploy {
       await this.#advance(hosts, stage)
       if (stage === 'workers') trials = Promise.all(hosts.map(host => this.#endTrials(host)))
       await this.#judgement?.askDomains()
-      // Workers are watched together with the servers, if any have changed.
+      // Changed workers share the servers' canary check. They only get a separate one if no server has
+      // changed.
       const isWatched = stage === 'servers' || this.#hosts.every(host => !changedOn(host, 'servers')[0])
       if (this.#seenRunning.size > seenBefore && isWatched) await this.#watch(hosts)
     }
@@ -172,7 +208,10 @@ export class ReleaseDeploy {
     await this.#reach(own, 'complete', undefined, Number.POSITIVE_INFINITY)
   }
 
-  /** Waits for the second half of the trials of a host's workers. A failure ends the deploy at once. */
+  /**
+   * Waits for the second half of the trial period of a host's workers. A failure aborts the deploy
+   * immediately.
+   */
   async #endTrials(host: Host): Promise<void> {
     await this.#waitFor(host, this.#trialsOn(host, 'all'), { isHalfEnough: false })
     if (host.loss.signal.aborted) this.#fail(`${host.node}: ${silenceOf(host)}`)
@@ -190,10 +229,13 @@ export class ReleaseDeploy {
   }
 
   /**
-   * Returns the hosts in the order of their switch. The trials of workers come first, so that no visitor sees a
-   * release whose worker crashes at its start. A rollback has run before, and its servers are urgent. The servers of
-   * the first host switch alone, unless no old ones run. A renamed server with data ends at its switch, so its
-   * host and the balancers, which move its domains, switch together and first.
+   * Groups the hosts in the order in which they switch to the new release.
+   * - Workers are tested first, so that no client sees a release whose worker crashes on startup. In a
+   *   rollback, the servers come first instead, because the release has run before and the servers are
+   *   urgent.
+   * - One host switches its servers alone as the canary, unless no old servers are running.
+   * - A renamed server that has data stops when its host switches. That host therefore switches first,
+   *   together with the load balancers that move the server's domains.
    */
   #groups(): Group[] {
     const workers = this.#hosts.filter(host => this.#trialsOn(host, 'all').length > 0)
@@ -217,15 +259,17 @@ export class ReleaseDeploy {
   }
 
   /**
-   * Returns the services that a host tries for all hosts. That is the first host that runs the service, or else
-   * the first one that has it. For a worker, it is the host with the fewest replicas, because they take real jobs.
+   * Lists the changed services that `host` tests on behalf of all hosts. A service is tested on the
+   * first host that runs it, or else on the first host that has it. A worker is tested on the host with
+   * the fewest replicas, because the replicas process real jobs.
    */
   #trialsOn(host: Host, ...stages: readonly Stage[]): Host['services'] {
     return changedOn(host, ...stages).filter(({ name, stage }) => {
       const places = this.#hosts.flatMap(other =>
         other.services.flatMap(service => (service.name === name ? { ...service, other } : [])),
       )
-      // A new host gets a version that the other hosts have already.
+      // No test is needed if another host already has this version, for example when a new host is
+      // added.
       if (stage === 'prepared' || places.some(({ isChanged }) => !isChanged)) return false
       const running = places.filter(({ replicas }) => replicas > 0)
       if (stage === 'all') running.sort((a, b) => a.replicas - b.replicas)
@@ -233,7 +277,10 @@ export class ReleaseDeploy {
     })
   }
 
-  /** Brings hosts to a stage, and waits until their changed services work. @throws after any failure */
+  /**
+   * Advances the hosts to a stage, and waits until their changed services work.
+   * @throws If the deploy has failed or was stopped.
+   */
   async #advance(hosts: readonly Host[], stage: Group['stage']): Promise<void> {
     const { record, reporter } = this.#deps
     await reporter.report(
@@ -265,7 +312,10 @@ export class ReleaseDeploy {
     this.#signal.throwIfAborted()
   }
 
-  /** Runs each changed command `pre_deploy` once. If a host has the service unchanged, it has run before. */
+  /**
+   * Runs the `pre_deploy` command of each changed service once. The command is skipped if some host
+   * already has that version of the service, because it has then run before.
+   */
   async #migrate(): Promise<void> {
     const { record, reporter, interrupt, agentStop, save } = this.#deps
     const all = this.#hosts.flatMap(host => host.services.map(service => ({ ...service, host })))
@@ -313,7 +363,10 @@ export class ReleaseDeploy {
     this.#isProved = true
   }
 
-  /** Gives a renamed service its domains, and watches it again. The old service still runs, as the way back. */
+  /**
+   * Moves the domains to services that were renamed, and runs another canary check. The old service
+   * keeps running, so that the deploy can still roll back.
+   */
   async #moveDomains(): Promise<void> {
     const changed = this.#hosts.flatMap(changedPoolsOn)
     const movesOn = ({ domains }: Host) =>
@@ -343,7 +396,7 @@ export class ReleaseDeploy {
     if (this.#deps.reporter.stoppedBy !== undefined) this.#over.abort()
   }
 
-  /** Waits until services work on a host. A failure ends the deploy. */
+  /** Waits until the given services work on a host. If a service fails, the deploy is aborted. */
   async #waitFor(
     host: Host,
     services: Host['services'],
@@ -367,7 +420,8 @@ export class ReleaseDeploy {
           sentence: messageOf(failure),
         }),
       )
-      // One visitor's errors can eject a server. Only the judgement says whether they are the release's fault.
+      // An ejected server doesn't fail the deploy, because a single client's errors can cause an
+      // ejection. The canary check decides whether the release is to blame.
       if (outcome.why.code === 'rollout-ejected') outcome = { ...outcome, state: 'done' }
       if (signal.aborted || (outcome.state === 'done' && !reports)) return
       record.add({ code: 'host-ended', host: { ...outcome, node } })
@@ -380,8 +434,9 @@ export class ReleaseDeploy {
   }
 
   /**
-   * Repeats a request until the host has done it. The host may be slow, and its agent may restart.
-   * @throws the host's error, or an error after `signal` has aborted or `timeoutMs` has passed
+   * Requests a lease stage repeatedly until the host has reached it. Retries are needed because the
+   * host may be slow, or its agent may restart.
+   * @throws The host's error, or an error if `signal` aborts or `timeoutMs` passes first.
    */
   async #reach(
     host: Host,
@@ -415,7 +470,10 @@ export class ReleaseDeploy {
     )
   }
 
-  /** Renews a host's lease, without a wait for earlier requests. Gives the host up if none of them is answered. */
+  /**
+   * Renews a host's lease without waiting for earlier renewals. Marks the host as lost if it hasn't
+   * responded for `SILENCE_MS`.
+   */
   #renew(host: Host): void {
     const { node, loss, unanswered = 0 } = host
     if (loss.signal.aborted) return
@@ -426,13 +484,17 @@ export class ReleaseDeploy {
       )
       return
     }
-    // A version that is not proved may be what has killed the host.
+    // Fail the deploy if the release hasn't passed a canary check yet, because the release may have
+    // brought the host down.
     if (!this.#isProved) this.#fail(`${node}: ${silenceOf(host)}`)
     else if (!this.#signal.aborted) this.#deps.record.add({ code: 'host-lost', node })
     loss.abort()
   }
 
-  /** Sends one request. @returns undefined if the host does not answer */
+  /**
+   * Sends one lease request to a host.
+   * @returns The host's report, or undefined if the host doesn't respond.
+   */
   async #tell(host: Host, wish: Wish, signal: AbortSignal | undefined) {
     try {
       const report = await this.#ask(host, wish, { timeoutMs: SILENCE_MS, signal })
@@ -445,7 +507,10 @@ export class ReleaseDeploy {
     }
   }
 
-  /** Tells the other hosts that the deploy is complete. A host that is silent now learns it from the shared state. */
+  /**
+   * Tells the other hosts that the deploy is complete. A host that doesn't respond now finds out later
+   * from the shared state.
+   */
   async #spread(): Promise<void> {
     const tell = async (host: Host) => {
       if (host.loss.signal.aborted)
@@ -458,11 +523,14 @@ export class ReleaseDeploy {
     await Promise.all(this.#hosts.filter(({ node }) => node !== this.#deps.node).map(tell))
   }
 
-  /** Closes all leases, and waits until the former release serves again. The disruption budget gives the hosts their turns. */
+  /**
+   * Closes all leases, and waits until the previous release serves again. All hosts are told at once,
+   * because the disruption budget makes them take turns.
+   */
   async #goBack(): Promise<void> {
     const { record, agentStop } = this.#deps
     if (this.#hosts.some(({ stage }) => stage !== 'open')) record.add({ code: 'going-back' })
-    // The domains return first, so that no request waits for a server that stops.
+    // Move the domains back first, so that no request waits for a server that is stopping.
     const moved = this.#hosts.filter(({ stage }) => stage === 'domains')
     await Promise.allSettled(moved.map(host => this.#finish(host, 'closed')))
     const goBack = async (host: Host) => {
@@ -484,7 +552,7 @@ export class ReleaseDeploy {
     )
   }
 
-  /** Ends a host's lease. It asks only once if the host is lost, or if this agent is stopping. */
+  /** Ends a host's lease. The request isn't retried if the host is lost or this agent is stopping. */
   async #finish(host: Host, wish: 'complete' | 'closed'): Promise<void> {
     const signal = AbortSignal.any([host.loss.signal, this.#deps.agentStop])
     await (signal.aborted
@@ -499,7 +567,10 @@ export class ReleaseDeploy {
     return this.#deps.hosts.ask(node, 'POST /internal/lease', request, options)
   }
 
-  /** Keeps the first reason. Later failures follow from it. */
+  /**
+   * Aborts the deploy with an error. Only the first error is kept, because later ones are usually its
+   * consequences.
+   */
   #fail(message: string): void {
     if (this.#signal.aborted) return
     this.#deps.record.update({ error: { message } })
@@ -541,7 +612,10 @@ export class ReleaseDeploy {
   }
 }
 
-/** Returns the changed services of a host that switch in one of these stages. Default: in any stage. */
+/**
+ * Lists a host's changed services that switch in one of the given stages, or in any stage if none is
+ * given. Scheduled services are excluded.
+ */
 function changedOn({ services }: Host, ...stages: readonly Stage[]): Host['services'] {
   return services.filter(
     ({ isChanged, isScheduled, stage }) =>
@@ -549,7 +623,10 @@ function changedOn({ services }: Host, ...stages: readonly Stage[]): Host['servi
   )
 }
 
-/** Returns the pools of the servers that replace a service with another name on a volume. */
+/**
+ * Lists the pools of a host's renamed servers, which take over a volume from a service with a different
+ * name.
+ */
 function renamedPoolsOn({ services }: Host): string[] {
   return services.flatMap(({ pool, replaces = [] }) => (replaces.length > 0 ? (pool ?? []) : []))
 }

@@ -31,7 +31,7 @@ test('a deploy is a job until its end, and learns who has stopped it', () => {
   deploys.stop('web', 'ben')
   expect(deploys.report(PROGRESS)).toEqual({ stoppedBy: 'ben' })
   deploys.report({ ...PROGRESS, done: 2, now: '', stoppedBy: 'ben', end: 'stopped' })
-  deploys.report(PROGRESS) // it was overtaken
+  deploys.report(PROGRESS) // an older report that arrives late
   expect(deploys.jobs()).toEqual([])
   expect(records).toEqual([
     'anna: deploy web: begun',

@@ -11,7 +11,7 @@ import { applicationOf } from '../../cluster/tags/index.ts'
 import type { EventLog, RecordedDeploy } from '../../base/event-log/index.ts'
 import type { Applications } from '../applications/index.ts'
 
-/** The summary of a deploy that its agent sends to the balancers. */
+/** The summary of a deploy that the agent running it sends to the load balancers. */
 export type DeployProgress = RequestOf<'POST /internal/deploy-progress'>
 
 interface DeploysDeps {
@@ -23,26 +23,29 @@ interface DeploysDeps {
 
 interface Deploy {
   progress: DeployProgress
-  /** Defined while the deploy runs. */
+  /** The timer that expires the deploy if it stops reporting. Only set while the deploy is running. */
   expiry?: Timer | undefined
 }
 
-/** A deploy reports each second. After this time without a report, it counts as over. */
+/**
+ * A deploy reports every second. If no report arrives for this long, the deploy is considered to be
+ * over.
+ */
 const SILENCE_MS = 8_000
 /**
- * The maximum number of remembered deploys, including finished ones. Finished deploys are kept for late
- * reports. Otherwise such a report would look like a new deploy, and a request to stop would be lost.
+ * The maximum number of remembered deploys, including finished ones. Finished deploys are kept because
+ * a late report would otherwise look like a new deploy, and a request to stop the deploy would be lost.
  */
 const DEPLOYS_MAX = 32
 
 /**
- * Tracks the deploys that report to this agent: the agent's own deploys, and on a balancer the deploys
- * of all hosts. Writes the start and the end of each deploy to the event log.
+ * Tracks the deploys that report to this agent. These are the agent's own deploys and, on a load
+ * balancer, the deploys of all hosts. Writes the start and the end of each deploy to the event log.
  */
 export class ReportedDeploys implements Disposable {
   readonly #deps: DeploysDeps
   readonly #changes: Listeners
-  /** By id. The oldest is first. */
+  /** The deploys by ID, oldest first. */
   readonly #deploys = new Map<string, Deploy>()
 
   constructor(deps: DeploysDeps) {
@@ -58,15 +61,18 @@ export class ReportedDeploys implements Disposable {
     return this.#running().some(({ progress }) => progress.service === applicationOf(service))
   }
 
-  /** Calls the listener when `jobs` changes. @returns a function that removes the listener */
+  /**
+   * Calls the listener whenever the result of `jobs` changes.
+   * @returns A function that removes the listener.
+   */
   onChange(listener: () => void): () => void {
     return this.#changes.add(listener)
   }
 
   /**
-   * Receives a progress report of a deploy.
-   * @returns the user who has stopped the deploy, if any
-   * @throws RefusedError if too many deploys run
+   * Handles a deploy's progress report.
+   * @returns The user who stopped the deploy, if any.
+   * @throws `RefusedError` if too many deploys are running.
    */
   report(next: DeployProgress): Pick<DeployProgress, 'stoppedBy'> {
     const deploy = this.#deploys.get(next.id) ?? this.#add(next)
@@ -83,8 +89,8 @@ export class ReportedDeploys implements Disposable {
   }
 
   /**
-   * Stops an application's deploy. Its hosts go back.
-   * @throws NotFoundError
+   * Stops an application's deploy, which makes its hosts roll back.
+   * @throws `NotFoundError` if no deploy of the application is running.
    */
   stop(service: string, user = 'operator'): void {
     const running = this.#running().filter(({ progress }) => progress.service === service)
@@ -94,7 +100,8 @@ export class ReportedDeploys implements Disposable {
   }
 
   /**
-   * Writes the outcome of a deploy to the event log. A missing `end` means that it stopped reporting.
+   * Writes the outcome of a deploy to the event log. If `progress.end` is missing, the deploy stopped
+   * reporting.
    */
   recordEnd(progress: DeployProgress): void {
     this.#recordDeploy(progress, outcomeOf(progress), endOf(progress))
@@ -136,7 +143,10 @@ export class ReportedDeploys implements Disposable {
     this.recordEnd(deploy.progress)
   }
 
-  /** The release and its commit come from this host's own offer, so no member can invent them. */
+  /**
+   * Writes a deploy event to the event log. The release and its commit are taken from this host's own
+   * offer, so that other members can't forge them.
+   */
   #recordDeploy(
     { user: actor = 'operator', service, number }: DeployProgress,
     outcome: string,

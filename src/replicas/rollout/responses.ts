@@ -12,32 +12,32 @@ import { DEPLOY_ENDS, HOST_NAME, PATH } from './constants.ts'
 
 export const PreDeployBegun = z.object({ id: text })
 
-/** A run of a service's command `pre_deploy`, for example a migration. */
+/** The state of a run of a service's `pre_deploy` command, such as a migration. */
 export const PreDeployReport = z.object({
   state: z.enum(['running', 'done', 'failed']),
-  sentence: text.optional(), // how the command has ended
-  lines: texts, // the new lines of its output. If it writes very fast, the first of them are missing
-  count: integer, // the number of all its lines so far: `after` for the next request
+  sentence: text.optional(), // Describes how the command exited.
+  lines: texts, // New output lines. The oldest are dropped if the command writes very fast.
+  count: integer, // The total number of lines so far. Pass it as `after` in the next request.
 })
 export type PreDeployReport = Infer<typeof PreDeployReport>
 
 export const DeployNoted = z.object({ stoppedBy: text.optional() })
 
-/** The replacement of a service, as somebody who has waited for it saw it last. */
+/** The last rollout report that `waitForRollout` saw for a service. */
 export const RolloutOutcome = RolloutReport.extend({
-  /** `stuck`: nothing has failed, but nothing has gone on for a minute. */
+  /** `stuck` means that nothing failed, but the rollout made no progress for a minute. */
   state: z.enum(['running', 'done', 'failed', 'stuck']),
 })
 export type RolloutOutcome = Infer<typeof RolloutOutcome>
 
-/** A host whose switch a deploy has begun. */
+/** The rollout outcome on a host that the deploy has started to switch. */
 const HostOutcome = RolloutOutcome.extend({ node: text })
 export type HostOutcome = Infer<typeof HostOutcome>
 
-/** A host that was dead during a deploy. */
+/** A host that didn't confirm the deploy's outcome, for example because it was down. */
 const MissedHost = z.object({
   node: text,
-  problem: text, // why it has missed the deploy
+  problem: text, // Why the host missed the deploy.
 })
 
 const preDeployEvents = [
@@ -53,18 +53,22 @@ const preDeployEvents = [
 ] as const
 export type PreDeployEvent = Infer<(typeof preDeployEvents)[number]>
 
-/** The requests that have tested a release. */
+/** A summary of the requests with which the canary check tested a release. */
 const Judged = z.object({
   code: z.literal('judged'),
-  domains: z.array(z.object({ name: text, status: integer.optional() })), // no status: it could not be asked
-  /** `unchanged`: no server has changed. `unread`: no balancer has shown an access log. */
+  // `status` is missing if the domain couldn't be tested.
+  domains: z.array(z.object({ name: text, status: integer.optional() })),
+  /**
+   * Whether live traffic was evaluated. `unchanged` means that no server changed, and `unread` means
+   * that no load balancer provided an access log.
+   */
   traffic: z.enum(['read', 'unread', 'unchanged']),
-  requests: integer, // of visitors, to the new servers
-  errors: text.optional(), // their errors, as a text for people
+  requests: integer, // The number of client requests to the new servers.
+  errors: text.optional(), // A human-readable summary of the errors in those requests.
 })
 export type Judged = Infer<typeof Judged>
 
-/** A step of a deploy. */
+/** An event that occurred during a deploy. */
 const DeployEvent = z.discriminatedUnion('code', [
   ...preDeployEvents,
   z.object({ code: z.literal('host-progress'), node: text, sentence: text }),
@@ -77,43 +81,51 @@ const DeployEvent = z.discriminatedUnion('code', [
 export type DeployEvent = Infer<typeof DeployEvent>
 
 export const DeployBegun = z.object({
-  id: text, // not the `id` of the request if a deploy of the application runs already
-  node: text, // the host whose agent runs the deploy
+  id: text, // Differs from the requested `id` if the application is already being deployed.
+  node: text, // The host whose agent runs the deploy.
 })
 export type DeployBegun = Infer<typeof DeployBegun>
 
-/** How far a deploy has come. */
+/** The progress of a deploy. */
 export const DeployReport = z.object({
   id: text,
-  service: text, // the name of the application
-  number: integer.optional(), // the number of the deploy
+  service: text, // The application's name.
+  number: integer.optional(), // The deploy number.
   user: text,
   since: isoTime,
-  preDeployHost: text.optional(), // runs the last command `pre_deploy` that has begun
-  /** The result of that command, as soon as it has begun. */
+  preDeployHost: text.optional(), // The host that ran the most recent `pre_deploy` command.
+  /**
+   * The result of the most recent `pre_deploy` command. It is `unknown` while the command is running.
+   */
   preDeploy: z.enum(['done', 'failed', 'unknown']).optional(),
   hosts: z.array(HostOutcome),
-  unchanged: texts, // the hosts that have not begun
-  missed: z.array(MissedHost), // empty until the end
+  unchanged: texts, // The hosts that haven't switched yet.
+  missed: z.array(MissedHost), // Empty until the deploy finishes.
   stoppedBy: text.optional(),
-  /** Why the deploy could not go on, for example because the migration has failed. */
+  /** Why the deploy couldn't continue, for example because the migration failed. */
   error: z.object({ message: text }).optional(),
-  /** Absent while it runs. `interrupted`: by Ctrl-C. `stopped`: by `DELETE /v1/deploy`. */
+  /**
+   * How the deploy ended, or absent while it is running. `interrupted` means Ctrl-C, and `stopped`
+   * means `DELETE /v1/deploy`.
+   */
   end: z.enum(DEPLOY_ENDS).optional(),
-  events: z.array(DeployEvent), // the new events. Of very many, the first are missing
-  count: integer, // the number of all events so far: `after` for the next request
+  events: z.array(DeployEvent), // New events. The oldest are dropped if there are too many.
+  count: integer, // The total number of events so far. Pass it as `after` in the next request.
 })
 export type DeployReport = Infer<typeof DeployReport>
 export type DeployEnd = (typeof DEPLOY_ENDS)[number]
 
-/** The requests of one visitor for one page that one server has answered, all well or all with an error. */
+/**
+ * A group of requests with the same client, page and server. Successful and failed requests are in
+ * separate groups.
+ */
 const Visit = z.object({
-  server: text.max(200), // the pool and the address
+  server: text.max(200), // The server's pool and address.
   visitor: text.max(40),
-  page: text.regex(/^[!-~]{1,8} [!-~]{1,80}$/), // the method, and the path without ids and secrets
+  page: text.regex(/^[!-~]{1,8} [!-~]{1,80}$/), // The method and path, with IDs and secrets removed.
   status: integer,
   count: integer,
-  /** The whole path of the last request, if that has failed, and is safe to repeat. */
+  /** The full path of the last request. Only set if that request failed and is safe to replay. */
   path: text.regex(PATH).optional(),
   host: text.regex(HOST_NAME).optional(),
 })
@@ -122,10 +134,11 @@ export type Visit = Infer<typeof Visit>
 export const PoolTraffic = z.object({
   servers: z.array(z.object({ pool: text, node: text, address: text, isReady: boolean })),
   visits: z.array(Visit),
-  position: integer.optional(), // `after` for the next request. Absent without an access log
+  // The access log position to pass as `after` next time. Absent if there is no log.
+  position: integer.optional(),
 })
 export type PoolTraffic = Infer<typeof PoolTraffic>
 
 export const OwnResponse = z.object({
-  status: integer.optional(), // absent if the balancer's template has no way for such requests
+  status: integer.optional(), // Absent if the load balancer's template doesn't support test requests.
 })

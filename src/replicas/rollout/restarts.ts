@@ -20,8 +20,9 @@ interface Pull {
 }
 
 /**
- * Prepares this host for the next replicas of a service with `scale`. A host without replicas may start
- * one at any time. So each restart and each change pulls the image.
+ * Prepares this host to start replicas of services that have `scale`. It pulls a service's image on
+ * every restart and configuration change, because even a host without replicas may have to start one at
+ * any time.
  */
 export class Restarts {
   readonly #deps: RestartsDeps
@@ -49,8 +50,8 @@ export class Restarts {
   }
 
   /**
-   * Returns the progress of a service's rollout on this host. Undefined if the caller must derive the
-   * progress from the replicas, with `rolloutOf`.
+   * Returns the progress of a service's rollout on this host, or undefined if the caller must derive
+   * the progress from the replicas with `rolloutOf`.
    */
   rollout({ name: service, scale }: ServiceSpec): RolloutReport | undefined {
     const { supervisor, scheduler } = this.#deps
@@ -71,7 +72,7 @@ export class Restarts {
     const trial = scheduler.trialOf(service)
     const placing = report('running', { code: 'rollout-placing' })
     const isShort = own === undefined || mayStartOne(own, this.#otherHosts(service))
-    // A deploy must not be complete while a new service lacks replicas.
+    // A deploy must not complete while a new service still has too few replicas.
     if (instances.length > 0) return trial === 'on' && isSettled && isShort ? placing : undefined
     if (trial === 'off') return report('done', { code: 'rollout-scaled-to-zero' })
     if (trial === 'on')
@@ -95,7 +96,7 @@ export class Restarts {
       pull.problem = messageOf(failure)
       return
     }
-    // A replica that has started during the pull has the old image.
+    // Restart any replica that started during the pull, because it uses the old image.
     if (isAlwaysPulled) for (const late of names()) if (!before.has(late)) supervisor.restart(late)
     pull.isRunning = false
   }
@@ -108,10 +109,11 @@ export class Restarts {
   }
 }
 
-/** True while the cluster has too few replicas, and the next one may go to this host. */
+/** Returns true if the cluster has too few replicas, and this host may be the one to start the next. */
 function mayStartOne(own: LocalReplicas, others: readonly LocalReplicas[]): boolean {
   const staying = [own, ...others].filter(({ isDrained, isOutdated }) => !isDrained && !isOutdated)
   const counted = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)
-  // Without capacity and without an unschedulable reason, the host still asks its engine for the image.
+  // Don't require capacity. A host with neither capacity nor an unschedulable reason is still checking
+  // whether Docker has the image.
   return counted < own.desired && own.unschedulable === undefined && !own.isDrained
 }

@@ -9,19 +9,22 @@ import type { PeerQueries } from '../../cluster/peers/index.ts'
 import { type Rollout, toSentence } from './sentences.ts'
 
 const STARTUP_MS = 2_000
-/** A busy balancer with 50 pools can need more than the usual time for each response. A deploy must not fail for that. */
+/**
+ * Uses a longer timeout than usual, because a busy load balancer with 50 pools can be slow to respond,
+ * and that must not fail a deploy.
+ */
 const PATIENT_POOL_CALL = { ...POOL_CALL, timeoutMs: 2_000 }
 
 interface RolloutDeps {
   readonly serf: Serf
   readonly peers: PeerQueries
   readonly clock: Clock
-  /** The service's instances: the outdated one, its successor, or both. */
+  /** The service's instances: the outdated instance, its replacement, or both. */
   readonly instances: readonly ServiceStatus[]
   /** Why the outdated instance cannot stop yet. */
   readonly alert: DrainAlert | undefined
   readonly course: DrainCourse | undefined
-  /** True if a deploy tries the service on this host, before it switches the others. */
+  /** True if a deploy is testing the service on this host before it switches the other hosts. */
   readonly isTried: boolean
 }
 
@@ -39,7 +42,7 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
     const problem = instances.find(old => old.successorProblem !== undefined)?.successorProblem
     if (problem !== undefined) return report({ code: 'rollout-no-image', problem }, { state: 'failed' })
     const { open = 0, remainingMs = 0, isLast, areTransfers } = deps.course?.waitsFor ?? {}
-    // The command prints each new sentence, so the time changes only every 10 s.
+    // Round up to 10 seconds, because the command prints a new line whenever the message changes.
     const atMostMs = Math.ceil(remainingMs / 10_000) * 10_000
     if (isStopping && areTransfers) return report({ code: 'rollout-transfers', open, atMostMs })
     if (isStopping && open > 0 && atMostMs > 0)
@@ -54,7 +57,7 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
   if (state === 'exited' && reason !== undefined)
     return {
       service: name,
-      state: spec.port === undefined ? 'done' : 'failed', // a server must go on running
+      state: spec.port === undefined ? 'done' : 'failed', // A server must keep running, but a worker may exit.
       sentence: `is no longer running: ${toSentence(reason)}`,
       why: reason,
       output: lastLines,
@@ -67,8 +70,9 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
       why: reason,
       output: lastLines,
     }
-  // Without a port, a service counts as ready once it runs. It must also survive its start.
-  // Nothing tells when that is over, so a trial lasts as long as the restart policy calls a run short.
+  // A service without a port counts as ready as soon as it runs, but it must also survive its startup.
+  // Nothing signals when startup is over, so a trial lasts until the restart policy considers the run
+  // stable (`restart.stable`).
   const hasNoCheck = readinessOf(spec) === undefined && !saysWhenReady(spec)
   const startupMs = hasNoCheck && deps.isTried ? spec.restart.stable : STARTUP_MS
   const forMs = deps.clock.wallMs() - since
@@ -84,13 +88,17 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
     hasNoCheck && spec.application !== undefined
       ? report({ code: 'rollout-running', forMs: startupMs }, { state: 'done' })
       : await inTraffic(successor, deps, report)
-  // A deploy must not be complete while an old replica still gets requests.
+  // A deploy must not complete while an old replica still gets requests.
   const isOldInUse = deps.instances.some(old => old.difference !== undefined && old.state === 'ready')
   if (inTrafficReport.state !== 'done' || spec.scale === undefined || !isOldInUse)
     return inTrafficReport
   return report(deps.alert?.code === 'budget-waits' ? deps.alert : { code: 'rollout-waits' })
 }
 
+/**
+ * Asks the load balancers whether the new instance is in rotation, and returns the resulting rollout
+ * report.
+ */
 async function inTraffic(
   { endpoint, instance, spec, checkLimit: also }: ServiceStatus,
   { serf, peers, course }: RolloutDeps,

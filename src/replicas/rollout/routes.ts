@@ -3,62 +3,73 @@ import { type InternalRoutes, KIB, MIB, params } from '../../cluster/api/server.
 import { DEPLOY_ENDS, HOST_NAME, PATH, WATCH_MS_MAX } from './constants.ts'
 
 const HOSTS_AT_ONCE_MAX = 100
-/** The longest wait for news. Another agent may pass the request on, so the wait must end before that agent's timeout. */
+/**
+ * The longest time that a request may wait for a change. Another agent may be forwarding the request,
+ * so the wait must be shorter than that agent's timeout.
+ */
 const WAIT_MS_MAX = 5_000
 
-/** The number of first events or lines to leave out. */
+/** How many events or lines to skip, because the caller has already seen them. */
 const after = params.wholeNumber().optional()
 const responses = () => import('./responses.ts')
 
 export const DEPLOY_ROUTES = {
-  /** Starts the deploy of an offered release. If a deploy of the application runs already, returns that one. */
+  /**
+   * Starts deploying an offered release. If the application is already being deployed, returns that
+   * deploy instead.
+   */
   'POST /internal/application-deploy': {
     rights: ['socket'],
     body: z.object({
       id: params.shortText,
       application: params.text,
       number: z.int().min(1),
-      hosts: z.array(z.string()).min(1), // the hosts that have the offer. This host is one of them
+      hosts: z.array(z.string()).min(1), // The hosts that have the offer, including this host.
       atOnce: z.int().min(1).max(HOSTS_AT_ONCE_MAX).optional(),
-      watchFor: z.int().min(0).max(WATCH_MS_MAX).optional(), // in ms. Default: by the traffic
+      // The canary check's duration in ms. By default, it depends on the traffic.
+      watchFor: z.int().min(0).max(WATCH_MS_MAX).optional(),
       skipsPreDeploy: z.boolean(),
-      ignoresErrors: z.boolean().optional(), // no response fails the release
+      ignoresErrors: z.boolean().optional(), // If true, error responses don't fail the release.
     }),
     response: async () => (await responses()).DeployBegun,
   },
-  /** Returns the progress of a deploy. Only the agent that has started the deploy knows it. */
+  /** Returns the progress of a deploy. Only the agent that started the deploy has this information. */
   'GET /internal/deploy': {
     rights: ['socket', 'cluster'],
-    isCommand: true, // it has the output of the migration
+    isCommand: true, // The response includes the migration's output.
     query: z.object({
-      service: params.text, // the application
-      id: params.optionalText, // default: its newest deploy
-      after, // default: no events
-      wait: params.wait(WAIT_MS_MAX), // with `after`: how long to wait for news
+      service: params.text, // The application's name.
+      id: params.optionalText, // Defaults to the application's newest deploy.
+      after, // If omitted, no events are returned.
+      wait: params.wait(WAIT_MS_MAX), // How long to wait for a change. Requires `after`.
     }),
     response: async () => (await responses()).DeployReport,
     responseBytesMax: 2 * MIB,
   },
-  /** Ends a deploy at once, as Ctrl-C does. A migration is stopped, and the hosts go back. */
+  /**
+   * Interrupts a deploy immediately, as Ctrl-C does. A running migration is stopped, and the hosts roll
+   * back.
+   */
   'POST /internal/deploy-interrupt': {
     rights: ['socket'],
     query: z.object({ id: params.shortText }),
     response: 'StopBegun',
   },
-  /** Tells a balancer how far a deploy is. */
+  /** Reports a deploy's progress to a load balancer. */
   'POST /internal/deploy-progress': {
     rights: ['socket', 'cluster'],
     isCommand: true,
     query: z
       .object({
-        id: params.shortText, // tells two deploys of one application apart
+        id: params.shortText, // Distinguishes deploys of the same application.
         service: params.shortText,
-        number: params.wholeNumber().optional(), // the number of the deploy
+        number: params.wholeNumber().optional(), // The deploy number.
         user: params.optionalShortText,
-        done: params.wholeNumber(), // a number of hosts, like `total`
+        done: params.wholeNumber(), // How many of the `total` hosts have switched.
         total: params.wholeNumber(z.int().min(1, 'at least 1')),
-        now: params.optionalShortText, // the hosts that switch now, as a text for people
-        stoppedBy: params.optionalShortText, // a person, perhaps on another balancer
+        now: params.optionalShortText, // A human-readable list of the hosts that are switching now.
+        // The user who stopped the deploy, possibly on another load balancer.
+        stoppedBy: params.optionalShortText,
         problem: params.optionalShortText,
         end: z.enum(DEPLOY_ENDS).optional(),
       })
@@ -66,7 +77,10 @@ export const DEPLOY_ROUTES = {
     response: async () => (await responses()).DeployNoted,
     isIdempotent: true,
   },
-  /** Starts a service's command `pre_deploy`, as the offered deploy with the number `deploy` has it. */
+  /**
+   * Starts a service's `pre_deploy` command, as configured in the offered deploy whose number is
+   * `deploy`.
+   */
   'POST /internal/pre-deploy': {
     rights: ['socket', 'cluster'],
     isCommand: true,
@@ -90,16 +104,20 @@ export const DEPLOY_ROUTES = {
     query: z.object({ id: params.text }),
     response: 'StopBegun',
   },
-  /** Returns the servers of some pools, and their responses after a position in the access log. */
+  /**
+   * Returns the servers of the given pools, and the requests that they handled after a position in the
+   * access log.
+   */
   'GET /internal/pool-traffic': {
     rights: ['socket', 'cluster'],
-    isCommand: true, // it has parts of the access log
+    isCommand: true, // The response includes parts of the access log.
     isForBalancers: true,
-    query: z.object({ pools: params.text, after }), // with commas. Without `after`: the recent responses
+    // `pools` is comma-separated. Without `after`, recent requests are returned.
+    query: z.object({ pools: params.text, after }),
     response: async () => (await responses()).PoolTraffic,
     responseBytesMax: 8 * MIB,
   },
-  /** Sends a GET through HAProxy to one server of a pool. */
+  /** Sends a GET request through HAProxy to a specific server of a pool. */
   'POST /internal/own-request': {
     rights: ['socket', 'cluster'],
     isCommand: true,
@@ -107,7 +125,7 @@ export const DEPLOY_ROUTES = {
     query: z.object({
       pool: params.text,
       address: params.text,
-      host: z.string().regex(HOST_NAME).optional(), // default: the balancer's address
+      host: z.string().regex(HOST_NAME).optional(), // Defaults to the load balancer's address.
       path: z.string().regex(PATH),
       isHttps: params.flag,
     }),

@@ -1,4 +1,4 @@
-/** Says how far the replacement of a service is. */
+/** Messages that describe the progress of replacing a service's instances. */
 import {
   age,
   count,
@@ -13,12 +13,12 @@ import { deployAgain } from '../applications/sentences.ts'
 import type { CheckLimit, ReadyAdvice } from '../../host/supervisor/index.ts'
 import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sentences.ts'
 
-/** How far the replacement of a service is. */
+/** The current stage of replacing a service's instances. */
 export type Rollout =
   | Extract<DrainAlert, { readonly code: 'budget-waits' }>
   /**
-   * The outdated instance still runs.
-   * - `rollout-waits`: it may not stop yet.
+   * The outdated instance is still running.
+   * - `rollout-waits`: it isn't allowed to stop yet.
    * - `rollout-stopping`: it is stopping.
    */
   | { readonly code: 'rollout-waits' | 'rollout-stopping' }
@@ -31,36 +31,40 @@ export type Rollout =
       readonly open: number
       readonly atMostMs: number
     }
-  /** The outdated instance still runs, because the image of the next one cannot be pulled. */
+  /** The outdated instance is still running, because the image for its replacement can't be pulled. */
   | { readonly code: 'rollout-no-image'; readonly problem: string }
   /**
    * Only for a service with `scale`. `rollout-no-replica`: this host runs no replica, and needs none.
    * `rollout-placing`: the cluster has too few replicas, and this host may start one.
    */
   | { readonly code: 'rollout-no-replica' | 'rollout-placing' }
-  /** A deploy tries the service on this host, which runs no replica yet. */
+  /** A deploy is testing the service on this host, but the host isn't running a replica yet. */
   | { readonly code: 'rollout-waking'; readonly unschedulable: string | undefined }
   | { readonly code: 'rollout-scaled-to-zero' }
-  /** The new instance has no readiness check, and has not ended in its first `forMs`. */
+  /** The new instance has no readiness check, and has run for `forMs` without exiting. */
   | { readonly code: 'rollout-running'; readonly forMs: number }
-  /** The new settings are active, but the host has missed a deploy. */
+  /** The new settings are active, but the host missed a deploy. */
   | { readonly code: 'rollout-outdated'; readonly application: string }
-  /** This host gets the image for the replicas that it may start later. */
+  /** This host is pulling the image for replicas that it may start later. */
   | { readonly code: 'rollout-pulling' }
   | { readonly code: 'rollout-pull-failed'; readonly problem: string }
-  /** These balancers have ejected an instance, because it hangs or answers with errors. */
+  /** These load balancers ejected an instance, because it hangs or responds with errors. */
   | { readonly code: 'rollout-ejected'; readonly balancers: readonly string[] }
-  /** The new instance is ready, but gets no requests, because an operator has drained the server. */
+  /** The new instance is ready, but gets no requests because an operator drained the server. */
   | { readonly code: 'rollout-drained'; readonly member: string }
-  /** The new instance is ready. `pool` is undefined if no balancer sends requests to the service. */
+  /**
+   * The new instance is ready. `pool` is undefined if no load balancer sends requests to the service.
+   */
   | {
       readonly code: 'rollout-done'
       readonly pool?: string
-      /** The pool's requests that have failed since the drain began. */
+      /** The number of requests to the pool that failed since the drain began. */
       readonly failed?: number | undefined
-      /** The old instance's requests that were still open at its stop signal. */
+      /** The number of requests that were still open when the old instance got its stop signal. */
       readonly unfinished?: number | undefined
-      /** How many of them were uploads or downloads that had not finished within `stop.transfers`. */
+      /**
+       * How many of the unfinished requests were uploads or downloads that exceeded `stop.transfers`.
+       */
       readonly cutTransfers?: number | undefined
       readonly hasFixedPort?: boolean
       readonly also?: CheckLimit | undefined
@@ -70,9 +74,9 @@ export type Rollout =
       readonly problem: string | undefined
       readonly also?: ReadyAdvice | undefined
     }
-  /** These balancers do not send requests to the new instance yet. */
+  /** These load balancers haven't put the new instance into rotation yet. */
   | { readonly code: 'rollout-entering'; readonly balancers: readonly string[] }
-  /** No balancer has the pool of the service. */
+  /** No load balancer has the service's pool. */
   | { readonly code: 'rollout-no-pool'; readonly pool: string }
 
 export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {

@@ -14,14 +14,16 @@ interface DeploysDeps extends PreDeploysDeps {
   readonly eventLog: Pick<EventLog, 'append'>
   readonly hosts: DeployHosts
   readonly applications: Pick<Applications, 'offerOf' | 'findOffer'>
-  /** The file that keeps how far the last deploys have come. */
+  /** The file in which the progress of recent deploys is saved. */
   readonly path: string
 }
 
 interface Deploys {
   readonly handlers: Partial<Handlers>
   readonly reported: ReportedDeploys
-  /** Ends the deploys that this agent runs. Call it as soon as the agent begins to end. */
+  /**
+   * Aborts the deploys that this agent is running. Call it as soon as the agent starts to shut down.
+   */
   readonly stop: () => Promise<void>
 }
 

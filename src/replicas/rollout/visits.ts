@@ -1,20 +1,29 @@
-/** Sums up requests by visitor and page. Visitors are hostile, so each of them has a bounded share. Pure. */
+/**
+ * Aggregates requests by client and page. Clients can't be trusted, so the amount of data kept for each
+ * client is limited. Does no I/O.
+ */
 import type { AccessRecord } from '../../balancer/haproxy/index.ts'
 import { shownRequest, visitorOf } from '../../balancer/metrics/index.ts'
 import { HOST_NAME, PATH } from './constants.ts'
 import type { Visit } from './responses.ts'
 
-/** A visitor has this many pages with a good response, and at least as many with an error. */
+/**
+ * The number of pages that are tracked separately for each client. Errors are tracked up to twice this
+ * number, so that successful requests can't crowd them out.
+ */
 const PAGES_MAX = 16
-/** The name of all further pages of a visitor. */
+/** The placeholder for a client's remaining pages once `PAGES_MAX` is reached. */
 const OTHER_PAGES = '* *'
-/** With more visitors, a balancer's response could exceed its size limit. */
+/**
+ * The maximum number of clients that a load balancer reports. With more, its response could exceed the
+ * size limit.
+ */
 const REPORTED_VISITORS_MAX = 200
 
-/** The requests of the latest visitors. */
+/** Aggregates the requests of the most recently active clients. */
 export class Visits {
   readonly #visitorsMax: number
-  /** The visitor with the oldest last request is first. */
+  /** Each client's requests, ordered from the least to the most recently active client. */
   readonly #byVisitor = new Map<string, Map<string, Visit>>()
 
   constructor(visitorsMax: number) {
@@ -38,12 +47,15 @@ export class Visits {
   }
 }
 
-/** 501 says that the server does not know the visitor's method. */
+/**
+ * Returns true for a 5xx status other than 501, which only means that the server doesn't support the
+ * client's HTTP method.
+ */
 export function isError({ status }: Pick<Visit, 'status'>): boolean {
   return status >= 500 && status !== 501
 }
 
-/** Sums up the responses of servers in a balancer's access log. */
+/** Aggregates the records of a load balancer's access log by client, page and server. */
 export function visitsIn(requests: readonly AccessRecord[]): Visit[] {
   const visits = new Visits(REPORTED_VISITORS_MAX)
   for (const request of requests) {

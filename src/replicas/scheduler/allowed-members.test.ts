@@ -8,7 +8,7 @@ import { recordTags } from '../../../test/simulator/record-tags.ts'
 
 const SHOP = { shop: { allow_servers: ['10.0.1.0/24'] }, blog: { allow_servers: ['10.0.2.1'] } }
 
-/** A cluster with one shared state. `on` returns the view of one member. */
+/** Creates a cluster whose members share one state. `on` returns the view of a single member. */
 function clusterWith(liarPool: string | undefined) {
   const web = (pool: string | undefined) => recordTags({ replicas: { web: { min: 2, max: 2, pool } } })
   const members = [
@@ -47,7 +47,8 @@ test.each(['shop', 'blog', 'other', undefined])(
     const { on, countedOn } = clusterWith(pool)
     await on('lb-1').announce(SHOP)
     expect(countedOn('shop-1')).toEqual(['shop-1', 'shop-2'])
-    // A balancer reads an entry with another limited pool only for that pool.
+    // The load balancer counts the member if it claims `blog`, which allows its address, but only for
+    // that pool.
     expect(countedOn('lb-1')).toEqual(['shop-1', 'shop-2', ...(pool === 'blog' ? ['liar'] : [])])
   },
 )

@@ -7,18 +7,23 @@ import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
 
 type Cluster = Pick<Serf, 'members' | 'local' | 'onChange'>
 
-/** The networks are one text with commas, because that is the shortest form in an entry. */
+/**
+ * A comma-separated list of networks, which is the most compact form for an entry in the shared state.
+ */
 const NetworkList = z.string().refine(text => networks.safeParse(split(text)).success)
 
 /**
- * The members of the cluster, as they count for replicas and restarts (docs/decisions/0053). A member that a
- * pool does not allow lacks its entries for that pool. Each balancer writes its `allow_servers` into the
- * shared state, in the row `POOL/BALANCER`.
+ * The cluster's members as the scheduler and restarts should see them (docs/decisions/0053). If a
+ * pool's `allow_servers` excludes a member, that member's entries for the pool are hidden. Each load
+ * balancer publishes its `allow_servers` in the shared state, under the key `POOL/BALANCER`.
  */
 export class AllowedMembers implements Cluster {
   readonly #serf: Cluster
   readonly #table: Table<string>
-  /** With fifty pools, `members` took 1 ms, and each change calls it a dozen times. */
+  /**
+   * Caches the result of `members`, which takes 1 ms with 50 pools and is called about a dozen times
+   * for each change.
+   */
   #last: { readonly inputs: readonly object[]; readonly members: readonly SerfMember[] } | undefined
 
   constructor(deps: { readonly serf: Cluster; readonly state: Pick<SharedState, 'table'> }) {
@@ -27,8 +32,9 @@ export class AllowedMembers implements Cluster {
   }
 
   /**
-   * Returns all members. A refused member can name another pool for its replicas, or none. So the
-   * pool of the service must allow it, too. This host's own record names that pool, or else an allowed member.
+   * Returns all members, without the services that they aren't allowed to run. An excluded member could
+   * claim a different pool or no pool for its replicas, so the service's real pool is checked as well.
+   * The real pool is taken from this host's record, or else from an allowed member's record.
    */
   members(): SerfMember[] {
     const members = this.#serf.members()
@@ -74,8 +80,9 @@ export class AllowedMembers implements Cluster {
   }
 
   /**
-   * Makes this balancer's rows equal to its settings. Writes only the rows that differ.
-   * @throws the errors of `Table.set`
+   * Publishes this load balancer's `allow_servers` settings in the shared state. Only writes the
+   * entries that changed.
+   * @throws Any error from `Table.set`.
    */
   async announce(
     pools: Readonly<Record<string, { readonly allow_servers: readonly string[] | null }>>,
@@ -85,7 +92,8 @@ export class AllowedMembers implements Cluster {
       if (balancer === self && !pools[pool]?.allow_servers) await this.#table.delete(`${pool}/${self}`)
     for (const [pool, { allow_servers: list }] of Object.entries(pools)) {
       if (list === null) continue
-      // The balancer reaches its own services on loopback. Other hosts know it by its address in the cluster.
+      // If loopback is allowed, also allow this load balancer's cluster address. The load balancer
+      // reaches its own services on loopback, but other hosts know it by that address.
       const value = (networkTest(list)('127.0.0.1') ? [...list, ip] : list).join()
       const name = `${pool}/${self}`
       if (this.#table.get(name)?.value !== value) await this.#table.set(name, value)
@@ -93,8 +101,8 @@ export class AllowedMembers implements Cluster {
   }
 
   /**
-   * Maps each pool with a list to a function that tells whether all alive balancers allow an address. If
-   * no balancer is alive, the rows of all members count.
+   * Maps each pool that has `allow_servers` to a function that tests whether all alive load balancers
+   * allow an address. If no load balancer is alive, the entries of all members are used.
    */
   #limits(): Map<string, (ip: string) => boolean> {
     const limits = new Map<string, (ip: string) => boolean>()

@@ -8,10 +8,13 @@ import type { Serf } from '../../gossip/serf/index.ts'
 import { serversInTraffic } from './in-traffic.ts'
 import { outlierEntry } from './outliers.ts'
 
-/** If more are down, their replicas are replaced only after gossip has detected the failure. */
+/**
+ * The maximum number of hosts and replicas that a load balancer announces as down. Any others are only
+ * replaced after gossip has detected the failure.
+ */
 const LOSSES_MAX = 64
 
-/** A balancer's pools, with only the fields that are needed to inform the hosts of replicas. */
+/** A load balancer's pools, reduced to the fields needed to tell hosts about their replicas. */
 type Pools = readonly { readonly name: string; readonly servers: readonly Server[] }[]
 
 interface Server {
@@ -28,15 +31,21 @@ interface NewsDeps {
   readonly tags: Pick<NodeTags, 'setEntries'>
   readonly pools: () => Pools
   readonly hasOutliers: () => boolean
-  /** @param endpoint `ip:port` */
+  /**
+   * Returns this load balancer's opinion on whether a server is an outlier.
+   * @param endpoint The server's address as `ip:port`.
+   */
   readonly opinionOf: (pool: string, endpoint: string) => OutlierOpinion
-  /** Calls the listener when pools change. @returns a function that removes the listener */
+  /**
+   * Calls the listener whenever the pools change.
+   * @returns A function that removes the listener.
+   */
   readonly onChange: (listener: () => void) => () => void
 }
 
 /**
- * Announces in this balancer's record which hosts and replicas are down or are outliers. The hosts of the
- * replicas read it.
+ * Announces in this load balancer's record which hosts and replicas are down or are outliers, so that
+ * the hosts can replace those replicas.
  */
 export function announceLosses(deps: NewsDeps, scope: Scope): void {
   const { serf, tags, pools, opinionOf, onChange } = deps
@@ -47,7 +56,8 @@ export function announceLosses(deps: NewsDeps, scope: Scope): void {
         return locals.length === 0 ? [] : [[member.name, locals.map(({ pool }) => pool)] as const]
       }),
     )
-    const all = scaledPools.size > 0 || deps.hasOutliers() ? pools() : [] // a large pool takes time
+    // Skip this if possible, because listing large pools is slow.
+    const all = scaledPools.size > 0 || deps.hasOutliers() ? pools() : []
     const outliers = all.flatMap(({ name, servers }) =>
       servers
         .filter(
@@ -64,7 +74,7 @@ export function announceLosses(deps: NewsDeps, scope: Scope): void {
 }
 
 /**
- * Returns a balancer's API handlers for two questions from hosts: which replicas get traffic, and
+ * Returns the API handlers with which a load balancer tells hosts which replicas are in rotation, and
  * whether a server is an outlier.
  */
 export function answerHosts({
@@ -84,10 +94,10 @@ export function answerHosts({
 }
 
 /**
- * Returns the hosts whose servers are all down, followed by single replicas that are down, as
- * `host:port`. A single replica is listed only while at least half of its pool works. Otherwise the
- * cause is probably a database, and a new replica would not help.
- * @param scaledPools the pools with `scale`, by host
+ * Lists the hosts whose servers are all down, followed by individual replicas that are down, as
+ * `host:port`. An individual replica is only listed while at least half of its pool works. Otherwise,
+ * the cause is probably a database, and a new replica wouldn't help.
+ * @param scaledPools For each host, the pools of its services that have `scale`.
  */
 export function lossesIn(
   pools: Pools,
@@ -108,16 +118,16 @@ export function lossesIn(
 }
 
 /**
- * True if the server is down, or is ejected for minutes because it has failed its checks again and
- * again.
+ * Returns true if the server is down, or is ejected for several minutes because it failed its health
+ * checks repeatedly.
  */
 function isFailing(server: Server): boolean {
   return isDown(server) || server.reason?.code === 'ejected-flapping'
 }
 
 /**
- * True if the server fails its checks. The state `down` alone is not enough: a new server also has that
- * state until it is added to HAProxy.
+ * Returns true if the server fails its health checks. The state `down` alone doesn't show that, because
+ * a new server also has that state until it is added to HAProxy.
  */
 function isDown({ state, reason }: Server): boolean {
   return state === 'down' && reason?.also?.code !== 'not-placed' && reason?.also?.code !== 'maintenance'

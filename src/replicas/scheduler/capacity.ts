@@ -16,15 +16,15 @@ import {
 
 /** Measures the memory of this host. */
 export interface HostMemory {
-  /** Returns the host's memory now. It is cheap enough for each decision. */
+  /** Returns the host's current memory usage. It is cheap enough to call for every decision. */
   now(): { readonly usedBytes: number; readonly totalBytes: number }
   /** Returns the memory of each running instance, by its name. */
   byInstance(): Promise<readonly { readonly name: string; readonly bytes: number }[]>
 }
 
 /**
- * The reason why this host starts no replica of a service. `detail` is the engine's or the replica's own
- * text.
+ * The reason why this host can't start a replica of a service. `detail` is the message from Docker or
+ * from the replica.
  */
 export interface Problem {
   readonly service: string
@@ -34,25 +34,28 @@ export interface Problem {
 
 const MIB = 2 ** 20
 /**
- * The memory that is assumed for a replica until one was measured. The first measurement is 2 s after
- * the replica's start.
+ * The memory that a replica is assumed to need until one has been measured. The first measurement is
+ * taken 2 seconds after a replica starts.
  */
 const UNKNOWN_BYTES = 256 * MIB
 /**
- * If no host runs a replica, a host with this much free memory may try to start one. The measured size
- * of a replica is ignored then, because an old measurement can be wrong.
+ * If no host runs a replica, a host with this much free memory may try to start one. The replica's
+ * measured size is ignored in that case, because an old measurement can be wrong.
  */
 const FIRST_BYTES = 64 * MIB
-/** The part of the memory that stays free for replicas that grow, besides the host's own reserve. */
+/**
+ * The fraction of memory that is kept free so that replicas can grow, in addition to the host's own
+ * reserve.
+ */
 const RESERVE_SHARE = 0.05
 const RESERVE_BYTES_MAX = 512 * MIB
 
 export interface CapacityFacts {
-  /** The replicas that this host has, also those that are stopping. */
+  /** The number of replicas on this host, including those that are stopping. */
   readonly replicas: number
   /** True if this host has the service's image. Undefined while the first check or pull still runs. */
   readonly hasImage: boolean | undefined
-  /** Free memory, without the memory that starting replicas will take. */
+  /** The free memory, minus the memory that starting replicas will need. */
   readonly freeBytes: number
   readonly totalBytes: number
   readonly replicaBytes: number
@@ -86,8 +89,8 @@ export function replicaBytesOf(template: ServiceSpec, measuredBytes: number | un
 }
 
 /**
- * The interval at which the image is checked again. Somebody may delete an image that no container uses,
- * or the engine may stop.
+ * How often to check that the image still exists, because somebody may delete an unused image or Docker
+ * may stop.
  */
 const IMAGE_CHECK_MS = 30_000
 const IMAGE_RETRY_MS_MIN = 2_000
@@ -100,12 +103,12 @@ interface ImageDeps {
 }
 
 /**
- * Keeps the image of one service on this host, so that a lost replica can be replaced without the
- * registry.
+ * Keeps a service's image on this host, so that a lost replica can be replaced even if the registry is
+ * unavailable.
  */
 export class ImagePuller {
   readonly image: string | undefined
-  /** True if the image is on this host. Undefined until the first pull has ended. */
+  /** True if the image is on this host. Undefined until the first pull has finished. */
   hasImage: boolean | undefined
   problem: string | undefined
   readonly #template: ServiceSpec

@@ -2,7 +2,10 @@ import { expect, test } from 'vitest'
 import type { Serf } from '../../gossip/serf/index.ts'
 import { InTraffic, serversInTraffic } from './in-traffic.ts'
 
-/** The host `a` in a cluster with these balancers. Each has its servers' states by name, or is silent. */
+/**
+ * Creates the host `a` in a cluster with the given load balancers. Each load balancer either maps its
+ * servers' names to their states, or is `silent` and doesn't respond.
+ */
 function hostWith(balancers: Record<string, Record<string, string> | 'silent'>) {
   const time = { nowMs: 0 }
   const members = Object.keys(balancers).map(name => ({

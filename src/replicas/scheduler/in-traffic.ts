@@ -1,7 +1,7 @@
 /**
- * Asks the balancers which replicas get traffic, before this host drains a replica. A replica can be
- * ready long before it gets traffic: its host may be just back from a freeze or a network split, or a
- * balancer may be slow.
+ * Asks the load balancers which replicas are in rotation before this host drains a replica. A replica
+ * can be ready long before it gets traffic, for example if its host just recovered from a freeze or a
+ * network partition, or if a load balancer is slow.
  */
 import type { ServersInTraffic } from './responses.ts'
 import { type Clock, groupBy } from '../../base/tools/index.ts'
@@ -11,14 +11,15 @@ import { memberOf } from '../../balancer/pool/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 
 /**
- * If a balancer does not answer, a drain waits for it at most this long. A drain waits equally long for
- * a host that does not answer.
+ * The longest time that a drain waits for a load balancer that doesn't respond. A drain waits just as
+ * long for a host that doesn't respond.
  */
 const SILENT_MS_MAX = 10_000
 const RESPONSE_MS_MAX = 1_000
 
 /**
- * Counts the ready servers of a pool for each host. This is a balancer's response to `GET /internal/in-traffic`.
+ * Counts a pool's ready servers on each host. This is a load balancer's response to
+ * `GET /internal/in-traffic`.
  */
 export function serversInTraffic(
   servers: readonly { name: string; port: number; state: string }[],
@@ -34,11 +35,15 @@ interface InTrafficDeps {
 }
 
 /**
- * Counts the replicas of other hosts that get traffic. Before a drain, this host relies only on those.
+ * Counts the replicas on other hosts that are in rotation. When this host decides whether it can drain
+ * a replica, it only relies on those replicas.
  */
 export class InTraffic {
   readonly #deps: InTrafficDeps
-  /** The balancers that did not answer the last time, and since when. */
+  /**
+   * Maps each load balancer that didn't respond to the last query to the time at which it stopped
+   * responding.
+   */
   #silentSinceMs = new Map<string, number>()
 
   constructor(deps: InTrafficDeps) {
@@ -46,10 +51,11 @@ export class InTraffic {
   }
 
   /**
-   * Asks the balancers which servers of a pool are in traffic. Ignores balancers that send no traffic to
-   * this host, because a drain here does not affect them. Never rejects.
-   * @returns a function that counts a host's servers in traffic, as the minimum over the balancers. It
-   * returns Infinity if all balancers are ignored
+   * Asks the load balancers which servers of a pool are in rotation. Ignores load balancers that send
+   * no traffic to this host, because a drain here doesn't affect them. Never rejects.
+   * @returns A function that returns the lowest number of a host's servers that any load balancer has
+   *   in rotation. It returns Infinity if all load balancers are ignored, and 0 while a load balancer
+   *   has been unresponsive for less than `SILENT_MS_MAX`.
    */
   async ask(pool: string): Promise<(host: string) => number> {
     const { clock, serf, peers } = this.#deps

@@ -1,7 +1,7 @@
 /**
- * scheduler: runs the local replicas of each service with `scale`. It passes the state of the cluster and
- * of this host to `placement`, and lets the supervisor carry out the decisions. `scheduler.ts` has that
- * loop.
+ * Runs the local replicas of each service that has `scale`. The control loop in `scheduler.ts` passes
+ * the state of the cluster and of this host to `placement`, and has the supervisor carry out its
+ * decisions.
  */
 export { AllowedMembers } from './allowed-members.ts'
 export { announceLosses, answerHosts } from './balancer-news.ts'

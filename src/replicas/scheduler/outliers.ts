@@ -1,5 +1,6 @@
 /**
- * Replaces outliers: servers that hang or fail. Balancers detect an outlier, and its host replaces it.
+ * Replaces outliers, which are servers that hang or return errors. The load balancers detect an
+ * outlier, and the outlier's host replaces it.
  */
 import type { OutlierOpinion } from './responses.ts'
 import { type Clock, type Scope, sleep } from '../../base/tools/index.ts'
@@ -8,7 +9,10 @@ import type { PeerRequests } from '../../cluster/peers/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../../host/supervisor/index.ts'
 
-/** Returns the entry in a balancer's section `down` for a server whose fault is confirmed. */
+/**
+ * Returns the entry that a load balancer adds to the `down` section of its record for a confirmed
+ * outlier.
+ */
 export function outlierEntry(host: string, port: number): string {
   return `${host}:${port} outlier`
 }
@@ -23,15 +27,16 @@ interface OutlierDeps {
 const RESPONSE_MS_MAX = 1_000
 const ASK_PAUSE_MS = 2_000
 /**
- * The upper limit for a drain time that comes from a balancer's timeout. The limit is needed because any
- * member can claim to be a balancer.
+ * The upper limit for a drain time that is based on a load balancer's timeout. The limit is needed
+ * because any member can claim to be a load balancer.
  */
 const DRAIN_MS_MAX = 3_600_000
 
 /**
- * Replaces this host's instances that a balancer has confirmed as faulty. A balancer's tag is only a
- * hint, because the record can be older than the instance. So the balancers are asked before each
- * replacement. Does nothing while no tag names an instance of this host.
+ * Replaces this host's instances when a load balancer confirms that they are outliers. An entry in a
+ * load balancer's record is only a hint, because the record can be older than the instance. The load
+ * balancers are therefore queried before each replacement. Does nothing while no record lists an
+ * instance on this host.
  */
 export function replaceOutliers(deps: OutlierDeps, scope: Scope): void {
   const { clock, serf } = deps
@@ -49,16 +54,17 @@ export function replaceOutliers(deps: OutlierDeps, scope: Scope): void {
     serf.onChange(() => {
       if (isRunning) return
       void run()
-        .catch(() => undefined) // the agent is stopping
+        .catch(() => undefined) // The agent is stopping.
         .then(() => (isRunning = false))
     }),
   )
 }
 
 /**
- * Returns the opinion that confirms a server's fault, or undefined if the fault is not confirmed. A
- * balancer that sends no requests to the server does not affect the result. A balancer that gets good
- * responses vetoes the fault: the server is then only busy, or the reporting balancer is at fault.
+ * Returns the opinion that confirms a server's fault, or undefined if the fault isn't confirmed. A load
+ * balancer that sends no requests to the server doesn't affect the result. A load balancer that gets
+ * good responses vetoes the fault, because the server is then merely busy or the reporting load
+ * balancer is at fault.
  */
 export function confirmedIn(opinions: readonly OutlierOpinion[]): OutlierOpinion | undefined {
   if (opinions.some(({ isAnswering }) => isAnswering)) return undefined
@@ -95,10 +101,12 @@ async function replaceIfConfirmed(
   )
   const { cause, isEjected, timeoutMs = 0 } = confirmedIn([...responses.values()]) ?? {}
   if (cause === undefined) return
-  // If no other server does better, the cause may be a database. Then the process still answers its `ready` page.
+  // If the server wasn't ejected, no other server is doing better, so the cause may be a database. Keep
+  // the instance if it still passes its readiness check.
   if (!isEjected && (await supervisor.answersReadyProbe(instance.id))) return
-  // A server that is not ejected has been silent for `timeouts.server`, so nobody gains by a drain.
-  // Any member can give an opinion, so it cannot shorten the drain of an instance that answers.
+  // A server that wasn't ejected hasn't responded for `timeouts.server`, so draining it would be
+  // pointless. An ejected server gets at least `stop.drain`, because any member can send an opinion and
+  // must not be able to shorten the drain.
   supervisor.replace(instance.id, {
     code: cause,
     drainMs: isEjected ? Math.max(spec.stop.drain, Math.min(timeoutMs, DRAIN_MS_MAX)) : 0,

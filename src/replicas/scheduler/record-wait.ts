@@ -1,15 +1,24 @@
 import { recordOf } from '../../cluster/tags/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 
-/** The longest wait, and the share of all time that waits may take. A member can keep its record stale for ever. */
+/**
+ * The longest single wait, and the largest fraction of the time to spend waiting. The limits are needed
+ * because a member could keep its record stale forever.
+ */
 const WAIT = { msMax: 10_000, share: 0.2 }
 
-/** Holds starts back while the record of an alive member is stale, because that member may have the replicas already. */
+/**
+ * Delays replica starts while an alive member's record is stale, because that member may already be
+ * running the replicas.
+ */
 export class RecordWait {
   #leftMs = WAIT.msMax
   #last: { readonly atMs: number; readonly wasStale: boolean } | undefined
 
-  /** Call it in each pass. */
+  /**
+   * Returns true if starts should be delayed. Call it on every pass, because it also updates the
+   * remaining wait time.
+   */
   isWaiting(members: readonly SerfMember[], nowMs: number): boolean {
     const { atMs = nowMs, wasStale = false } = this.#last ?? {}
     const changeMs = (nowMs - atMs) * (wasStale ? -1 : WAIT.share)

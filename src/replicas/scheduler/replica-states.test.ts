@@ -8,7 +8,11 @@ import { ReplicaStates } from './replica-states.ts'
 
 type Balancer = 'silent' | 'refuses' | 'uses'
 
-/** Makes a host with one ready replica. @returns a function that lets time pass, and tells the replica's state */
+/**
+ * Creates a host with one ready replica.
+ * @returns a function that lets `seconds` pass while the load balancer behaves as given, and then
+ *   returns the replica's state
+ */
 function readyReplica() {
   const clock = new VirtualClock()
   const responses = new Map<string, object>()

@@ -6,22 +6,27 @@ import type { Replica } from '../placement/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { ServiceStatus } from '../../host/supervisor/index.ts'
 
-/** A replica counts as failed after this many short runs in a row. Then another host should try. */
+/**
+ * A replica counts as failed after this many short-lived runs in a row, so that another host tries to
+ * run it.
+ */
 const FAILURES_MAX = 3
 /**
- * A ready replica counts as failed if it gets no traffic for this long. Either no balancer has accepted
- * it, or all balancers report it as down.
+ * A ready replica counts as failed if it is out of rotation for this long, either because no load
+ * balancer has accepted it or because all load balancers report it as down.
  */
 const UNREACHABLE_MS = 10_000
 /**
- * A new replica counts as in traffic when all balancers use it. After this time, one balancer is enough.
+ * A new replica counts as in rotation once all load balancers use it. After this much time, one load
+ * balancer is enough.
  */
 const ALL_BALANCERS_MS = 3_000
 const ASK_PAUSE_MS_MIN = 50
 const ASK_PAUSE_MS_MAX = 2_000
 /**
- * Each other new replica of this host adds to the pause between two questions, and to `UNREACHABLE_MS`. After a
- * boot, the questions of 100 replicas would keep the balancers from taking any of them.
+ * For each other new replica on this host, `pauseMs` is added to the pause between queries, and
+ * `patienceMs` is added to `UNREACHABLE_MS`. Otherwise, after a boot, the queries for 100 replicas
+ * would keep the load balancers too busy to put any of them into rotation.
  */
 const FOR_EACH_NEW = { pauseMs: 40, patienceMs: 500 }
 
@@ -30,34 +35,38 @@ interface StatesDeps {
   readonly serf: Pick<Serf, 'members' | 'local'>
   readonly peers: PeerQueries
   readonly onChange: () => void
-  /** The instances of all services of this host that wait for traffic. */
+  /** The IDs of this host's instances that are waiting to enter rotation, across all services. */
   readonly newInstances: Set<string>
 }
 
 /** The facts about a ready instance that the supervisor does not know. */
 interface ReadyInstance {
-  /** The time since which the instance waits for traffic. */
+  /** When the instance started waiting to enter rotation. */
   sinceMs: number
   isInTraffic: boolean
   downSinceMs?: number | undefined
 }
 
 /**
- * Derives the states of one service's replicas for `placement`. A replica counts as serving only when
- * balancers use it. Otherwise unreachable replicas behind a firewall could replace working replicas.
+ * Derives the states of one service's replicas for `placement`. A replica only counts as serving once
+ * the load balancers use it. Otherwise, replicas that a firewall makes unreachable could replace
+ * working replicas.
  */
 export class ReplicaStates {
   readonly #deps: StatesDeps
   /** The ready instances, by `Instance.id`. */
   readonly #ready = new Map<string, ReadyInstance>()
-  /** The names of the replicas that have served. */
+  /** The names of the replicas that have been in the `serving` state at some point. */
   readonly #served = new Set<string>()
-  /** True if a replica is ready, but counts as failed because the balancers cannot reach it. */
+  /** True if a replica is ready, but counts as failed because the load balancers can't reach it. */
   isUnreachable = false
-  /** True if all instances serve, and none is down. */
+  /** True if all instances are serving, and none is down. */
   isAtRest = false
 
-  /** @param running the instances from before the service had `scale`. The ready ones serve already */
+  /**
+   * @param running The instances that were started before the service had `scale`. Those that are ready
+   *   are assumed to be in rotation already.
+   */
   constructor(deps: StatesDeps, running: readonly ServiceStatus[] = []) {
     this.#deps = deps
     for (const { state, instance } of running)
@@ -66,8 +75,9 @@ export class ReplicaStates {
   }
 
   /**
-   * Returns the replicas that these instances belong to, each with its state.
-   * @param isDown true if all balancers have this instance down, while other servers of its pool work
+   * Groups instances into replicas, and returns each replica with its state.
+   * @param isDown Returns true if all load balancers report an instance as down while other servers in
+   *   its pool work.
    */
   of(instances: readonly ServiceStatus[], isDown: (instance: ServiceStatus) => boolean): Replica[] {
     const byName = groupBy(instances, ({ name }) => name)
@@ -110,7 +120,8 @@ export class ReplicaStates {
       this.isUnreachable = true
       return 'failed'
     }
-    // A replica that crashes soon after each start is ready most of the time.
+    // Also check ready replicas for repeated crashes, because a replica that crashes soon after every
+    // start is still ready most of the time.
     const hasCrashed = hasServed && failure?.reason.code !== 'not-started'
     if (keepsFailing && hasCrashed && clock.wallMs() - since < spec.restart.stable) return 'failed'
     if (ready.isInTraffic) return 'serving'
@@ -158,7 +169,8 @@ export class ReplicaStates {
       })
       const isLate = clock.nowMs() - ready.sinceMs >= ALL_BALANCERS_MS
       const isConfirmed = using.length === withPool.length || (isLate && using.length > 0)
-      // Silent balancers say nothing against the replica. But only a response is final.
+      // If no load balancer responds, assume that the replica is in rotation, but keep asking until one
+      // confirms it.
       const isAssumed = isLate && !withPool.some(name => responses.has(name))
       if (ready.isInTraffic && !isAssumed) ready.sinceMs = clock.nowMs()
       ready.isInTraffic = isConfirmed || isAssumed
@@ -168,7 +180,7 @@ export class ReplicaStates {
 }
 
 /**
- * The states of a replica, the best first. A replica has two instances while it is replaced, and the
- * better state counts.
+ * The replica states in order of precedence. While a replica is being replaced it has two instances,
+ * and the state that comes first here is used.
  */
 const BEST_FIRST: readonly Replica['state'][] = ['serving', 'failed', 'restarting', 'starting']

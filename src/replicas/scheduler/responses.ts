@@ -2,18 +2,18 @@ import * as z from 'zod'
 import { boolean, type Infer, integer, number, text } from '../../cluster/api/responses/common.ts'
 
 export const ServersInTraffic = z.object({
-  /** Hosts without such a server are left out. */
+  /** The number of servers in rotation on each host. Hosts without any are omitted. */
   hosts: z.array(z.object({ name: text, servers: integer.min(0) })),
 })
 export type ServersInTraffic = Infer<typeof ServersInTraffic>
 
 export const RefusedMembers = z.object({ members: z.array(text) })
 
-/** A balancer's opinion of a server. */
+/** A load balancer's opinion on whether a server is an outlier. */
 export const OutlierOpinion = z.object({
-  cause: z.enum(['hung', 'failing']).optional(), // absent unless the fault is confirmed
-  isEjected: boolean, // true if other servers of the pool do better
-  isAnswering: boolean, // true if the server has given a good response in the last seconds
-  timeoutMs: number.min(0).max(1e12), // the pool's `timeouts.server`
+  cause: z.enum(['hung', 'failing']).optional(), // Absent unless the fault is confirmed.
+  isEjected: boolean, // True if the server was ejected because others in the pool do better.
+  isAnswering: boolean, // True if the server responded successfully in the last few seconds.
+  timeoutMs: number.min(0).max(1e12), // The pool's `timeouts.server` setting.
 })
 export type OutlierOpinion = Infer<typeof OutlierOpinion>

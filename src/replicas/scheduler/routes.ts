@@ -4,7 +4,10 @@ import { type InternalRoutes, KIB, params } from '../../cluster/api/server.ts'
 const responses = () => import('./responses.ts')
 
 export const SCHEDULER_ROUTES = {
-  /** Counts the servers of each host that get requests. A host asks before it drains a surplus replica. */
+  /**
+   * Counts each host's servers that are in rotation. A host calls this before it drains a surplus
+   * replica.
+   */
   'GET /internal/in-traffic': {
     rights: ['socket', 'cluster'],
     isCommand: false,
@@ -14,7 +17,10 @@ export const SCHEDULER_ROUTES = {
     isForBalancers: true,
     showsSecrets: true,
   },
-  /** Tells whether this balancer finds that a server hangs or fails. Its host asks before it replaces it. */
+  /**
+   * Returns whether this load balancer considers a server to be hanging or failing. The server's host
+   * calls this before it replaces the server.
+   */
   'GET /internal/outlier': {
     rights: ['socket', 'cluster'],
     isCommand: false,

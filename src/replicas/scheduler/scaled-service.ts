@@ -30,10 +30,10 @@ interface ServiceDeps {
   readonly newInstances: Set<string>
 }
 
-/** The facts of the cluster and the host that all services share in one pass. */
+/** The facts about the cluster and this host that all services share during one pass. */
 export interface SharedFacts {
   readonly peers: readonly Peer[]
-  /** The views of all alive balancers. This node can be one of them. */
+  /** The announcements of all alive load balancers, including this node if it is one. */
   readonly balancers: readonly BalancerAnnouncement[]
   readonly freeBytes: number
   readonly totalBytes: number
@@ -49,15 +49,15 @@ const MIB = 2 ** 20
 export class ScaledService {
   template: Template
   /**
-   * The service is no longer in the configuration. Its replicas serve until other hosts have replaced
-   * them.
+   * True if the service was removed from the configuration. Its replicas keep serving until other hosts
+   * have replaced them.
    */
   isRemoved = false
-  /** The memory of the largest replica at the last measurement. */
+  /** The memory usage of the largest replica at the last measurement. */
   #measuredBytes: number | undefined
   /**
-   * The largest memory use of a replica, as announced by the other hosts with serving replicas. It is
-   * set only while this host has no measured replica of its own.
+   * The highest memory usage of a replica that other hosts with serving replicas have announced. Only
+   * set while this host has no measured replica itself.
    */
   #heardBytes: number | undefined
   readonly #deps: ServiceDeps
@@ -79,7 +79,7 @@ export class ScaledService {
     return this.template.name
   }
 
-  /** True if the time alone changes no replica of the last `observe`. */
+  /** True if the replica states from the last `observe` can't change merely because time passes. */
   get isAtRest(): boolean {
     return this.#states.isAtRest
   }
@@ -89,7 +89,8 @@ export class ScaledService {
   }
 
   /**
-   * The reason why no replica starts: the problem with the image, or else the last failure of a replica.
+   * Explains why no replica starts: the problem with the image if there is one, or else the last
+   * failure of a replica.
    */
   get detail(): string | undefined {
     return this.#image.problem ?? this.#lastFailure
@@ -99,7 +100,8 @@ export class ScaledService {
   factsToAnnounce({
     isDrained,
   }: LocalReplicas): Pick<LocalReplicas, 'megabytes' | 'stopping' | 'concurrency'> {
-    // Only a drain of the host waits for them, and each change of the record is gossiped.
+    // Only count stopping replicas while the host is drained. Nothing else waits for them, and every
+    // change to the record causes gossip.
     const stopping = isDrained ? this.instances().filter(({ isSurplus }) => isSurplus).length : 0
     return {
       megabytes: Math.ceil((this.#measuredBytes ?? 0) / MIB),
@@ -120,8 +122,9 @@ export class ScaledService {
   }
 
   /**
-   * Says whether a deploy tries the service on this host. `off`: it would, but the operator has set the number
-   * to 0. That is obeyed, because a worker may have been stopped to prevent harm.
+   * Returns `on` if a deploy is testing the service on this host, and undefined if not. Returns `off`
+   * if a deploy would test it but the operator has scaled it to 0. The deploy respects that, because a
+   * worker may have been stopped to prevent damage.
    */
   trial(override: number | undefined): 'on' | 'off' | undefined {
     if (!this.#deps.applications.isTried(this.name)) return undefined
@@ -141,7 +144,7 @@ export class ScaledService {
   noteMemory(measured: Awaited<ReturnType<HostMemory['byInstance']>>): void {
     const own = measured.filter(({ name }) => replicaNumber(this.name, name) !== undefined)
     const bytes = Math.max(0, ...own.map(instance => instance.bytes))
-    // Each new value is saved and gossiped, so small changes do not count.
+    // Ignore small changes, because every new value is saved to disk and gossiped.
     const known = this.#measuredBytes ?? 0
     if (bytes > known * 1.1 || (bytes > 0 && bytes < known / 2)) this.#measuredBytes = bytes
   }
@@ -154,7 +157,8 @@ export class ScaledService {
     const isMeasuring = instances.length > 0 && this.#measuredBytes !== undefined
     const heardBytes = MIB * Math.max(0, ...serving.map(local => local.megabytes))
     this.#heardBytes = isMeasuring || heardBytes === 0 ? undefined : heardBytes
-    // An operator may want to look into a replica that is out of traffic. It runs on, and does not count.
+    // A replica that an operator drained keeps running, so that they can inspect it, but it isn't
+    // counted.
     const counted = instances.filter(status => status.isSurplus || !drains.hasInstance(status))
     const isDown = ({ endpoint }: ServiceStatus) =>
       balancers.length > 0 &&
@@ -231,11 +235,12 @@ function aliveHosts(peers: readonly Peer[], service: string): LocalReplicas[] {
 }
 
 /**
- * True while this host serves replicas that other hosts will replace. False if no replica is left, or if
- * no other host can take them.
+ * Returns true while this host is serving replicas that other hosts will replace. Returns false if no
+ * replica is left, or if no other host can take them over.
  */
 export function isHandingOver(own: LocalReplicas, others: readonly LocalReplicas[]): boolean {
-  // A barred host announces no capacity, but it starts a replica that no other host can take.
+  // A host in backoff after failed starts announces no capacity, but it still starts a replica if no
+  // other host can.
   const isLastResort = ({ unschedulable, failed }: LocalReplicas) =>
     unschedulable === 'starts-fail' && failed === 0
   const isOneComing =

@@ -47,7 +47,7 @@ interface SchedulerDeps {
   readonly eventLog: Pick<EventLog, 'append'>
   readonly memory: HostMemory
   readonly applications: Pick<Applications, 'versionOf' | 'isTried' | 'onChange'>
-  /** The numbers from `muster scale`. */
+  /** The replica counts that were set with `muster scale`. */
   readonly overrides: {
     get(service: string): number | undefined
     onChange(listener: () => void): () => void
@@ -59,8 +59,9 @@ interface SchedulerDeps {
 }
 
 /**
- * Asks a host for its current local replicas of a service. The request is the service's name. It is sent
- * as a Serf query, because a TLS handshake can be too slow: a host counts as dead after a short silence.
+ * Asks a host for its current local replicas of a service. The request is the service's name. It is
+ * sent as a Serf query because a host counts as dead after a short silence, and a TLS handshake could
+ * take too long.
  */
 const LOCAL_REPLICAS_CALL: Call<string, LocalReplicas> = {
   name: 'local-replicas',
@@ -69,23 +70,35 @@ const LOCAL_REPLICAS_CALL: Call<string, LocalReplicas> = {
   timeoutMs: 1_000,
 }
 
-/** Free memory and the ages of replicas change without an event, so a pass runs at least this often. */
+/**
+ * A pass runs at least this often, because free memory and the ages of replicas change without
+ * triggering an event.
+ */
 const PASS_MS = 1_000
-/** While all replicas serve, only free memory changes without an event. Then passes are this rare. */
+/**
+ * The longer interval between passes while all replicas are serving. In that state, only free memory
+ * can change without an event.
+ */
 const PASS_AT_REST_MS = 10_000
-/** If the timer has not run for this long, the host has slept. */
+/** If the timer hasn't fired for this long, the host is assumed to have been suspended. */
 const SLEEP_MS = 3_000
-/** The pause after a pass is this many times as long as the pass. So a boot with 100 services leaves time for the rest. */
+/**
+ * The pause after a pass, as a multiple of the pass's duration. This leaves the agent time for other
+ * work when it boots with 100 services.
+ */
 const PAUSE_TIMES_PASS = 6
-/** A pass for many services waits a moment. The same event may have to take a server out of traffic first. */
+/**
+ * With at least `servicesMin` services, a pass is slow and is delayed by `delayMs`. The event that
+ * triggered the pass may first have to take a server out of rotation.
+ */
 const LONG_PASS = { servicesMin: 10, delayMs: 50 }
 const MEASURE_MS = 30_000
-/** A new replica is measured this long after it has begun to serve. */
+/** The delay between a new replica starting to serve and the first measurement of its memory. */
 const FIRST_MEASURE_MS = 2_000
 
 /**
- * Announces the replicas that still run from the previous agent, so that this node's first gossip
- * message includes them.
+ * Announces the replicas that are still running from the previous agent, so that this node's first
+ * gossip message includes them.
  */
 export function announceFirstReplicas(supervisor: Supervisor, tags: NodeTags): void {
   const locals = templatesOf(supervisor).map(({ name, pool, scale: { min, max } }) => {
@@ -97,7 +110,8 @@ export function announceFirstReplicas(supervisor: Supervisor, tags: NodeTags): v
 }
 
 /**
- * Runs this host's replicas. Each event leads to one pass: observe, decide, carry out.
+ * Starts and stops this host's replicas. Each event triggers a pass, which observes the cluster,
+ * decides and carries out the decisions.
  */
 export class Scheduler {
   readonly #deps: SchedulerDeps
@@ -127,7 +141,7 @@ export class Scheduler {
   /** True if something has changed since the last pass. */
   #isWoken = false
   #pauseEndMs = Number.NEGATIVE_INFINITY
-  /** Until this time, only an event leads to a pass. */
+  /** Until this time, passes only run in response to events. */
   #restsUntilMs = Number.NEGATIVE_INFINITY
   #isLeaving = false
   #isStopped = false
@@ -176,7 +190,10 @@ export class Scheduler {
     return scheduler
   }
 
-  /** Runs a pass at once, or at the end of the pause after the last one. */
+  /**
+   * Requests a pass. It runs as soon as possible, but not before the pause after the previous pass has
+   * ended.
+   */
   wake(): void {
     if (this.#isWoken) return
     this.#isWoken = true
@@ -192,7 +209,7 @@ export class Scheduler {
     })
   }
 
-  /** Says for which services this host starts no more replicas, and why. */
+  /** Lists the services for which this host can't start more replicas, each with the reason. */
   problems(): Problem[] {
     return [...this.#locals].flatMap(([service, { unschedulable }]) => {
       const hasDetail = unschedulable === 'no-image' || unschedulable === 'starts-fail'
@@ -205,7 +222,10 @@ export class Scheduler {
     return this.#locals.get(service)
   }
 
-  /** See `ScaledService.trial`. */
+  /**
+   * Returns whether a deploy is testing the service on this host, as described for
+   * `ScaledService.trial`.
+   */
   trialOf(service: string): 'on' | 'off' | undefined {
     return this.#services.get(service)?.trial(this.#deps.overrides.get(service))
   }
@@ -245,7 +265,7 @@ export class Scheduler {
       log.warn({ services: left }, 'stopping some replicas before another host has replaced them')
   }
 
-  /** Stops the scheduler. The replicas keep running. Can be called twice. */
+  /** Stops the scheduler, but leaves the replicas running. Safe to call twice. */
   async stop(): Promise<void> {
     this.#isStopped = true
     this.#timer.stop()
@@ -289,7 +309,8 @@ export class Scheduler {
     const perform = (effect: PlacementEffect) =>
       (mayStart || effect.kind !== 'start') && this.#perform(effect)
     let decision = this.#placement.decide(this.#observe(), clock.nowMs())
-    // The local replicas must tell about a start or a stop before anybody can ask for it.
+    // Decide again after each start or stop, so that the local replicas already reflect the change when
+    // another host queries them.
     while (decision.effects.map(perform).includes(true))
       decision = this.#placement.decide(this.#observe(), clock.nowMs())
     this.#measureIfDue(decision.locals)
@@ -341,8 +362,8 @@ export class Scheduler {
   }
 
   /**
-   * Returns the other members. Also tells placement if this host has slept, or has been cut off from all
-   * others.
+   * Returns the other members. Also notifies placement if this host was suspended, or has just
+   * recovered from being partitioned from all other members.
    */
   #observePeers(): Peer[] {
     const { clock, serf } = this.#deps
@@ -352,7 +373,8 @@ export class Scheduler {
       .filter(({ name }) => name !== self)
       .map(peerOf)
     const count = (wanted: Peer['status']) => peers.filter(({ status }) => status === wanted).length
-    // If only one other member has failed, nobody knows who was cut off.
+    // Require at least two failed members, because with only one it is impossible to tell which side
+    // was cut off.
     const isAlone = count('alive') === 0 && count('failed') > 1
     if (this.#hasSlept() || (this.#isAlone && !isAlone)) this.#placement.wasAway(clock.nowMs())
     this.#isAlone = isAlone
@@ -387,7 +409,10 @@ export class Scheduler {
     }
   }
 
-  /** @returns true if this host's replicas have changed */
+  /**
+   * Carries out an effect that placement returned.
+   * @returns True if this host's replicas changed.
+   */
   #perform(effect: PlacementEffect): boolean {
     const { supervisor, eventLog, log } = this.#deps
     if (effect.kind === 'ask') {
@@ -426,7 +451,9 @@ export class Scheduler {
     const onResponse = (host: string, local: LocalReplicas) => {
       const { pool, marked = 0 } = this.#locals.get(service) ?? {}
       if (pool === undefined || marked === 0) return tell(host, local)
-      // A drain may rely only on replicas that get traffic. But placement must hear at once that the host lives.
+      // A drain may only rely on replicas that are in rotation, and counting them takes time. In the
+      // meantime, report zero serving replicas, so that placement immediately learns that the host is
+      // alive.
       tell(host, { ...local, serving: 0 })
       counted ??= this.#inTraffic.ask(pool)
       void counted.then(countOf =>
@@ -437,7 +464,8 @@ export class Scheduler {
   }
 
   #answer(service: string): Promise<LocalReplicas> | undefined {
-    // Hosts also ask balancers. They take a silent balancer for dead, and ignore which servers it has up.
+    // Respond even without the service, because hosts also probe load balancers. They treat a load
+    // balancer that doesn't respond as dead, and ignore which servers it reports as up.
     if (!this.#services.has(service)) return Promise.resolve(emptyLocalReplicas())
     if (this.#isWoken) this.#pass()
     const local = this.#locals.get(service)
@@ -450,8 +478,9 @@ export class Scheduler {
   }
 
   /**
-   * Shortens the drains of the replicas above `max`. WebSockets can keep a draining replica alive for
-   * hours, so each surge would leave more replicas behind. Workers are exempt, and finish their jobs.
+   * Shortens the drains of replicas in excess of `max`. WebSockets can keep a draining replica alive
+   * for hours, so every traffic spike would otherwise leave more replicas behind. Workers are exempt,
+   * so that they can finish their jobs.
    */
   #keepBelowMax(service: string): void {
     const { pool, scale } = this.#services.get(service)?.template ?? {}
@@ -464,8 +493,8 @@ export class Scheduler {
   }
 
   /**
-   * Shortens this host's drains if a replica is missing and no host has capacity for it. A draining
-   * replica still uses capacity. Workers are exempt, and finish their jobs.
+   * Shortens this host's drains if a replica is missing and no host has capacity for it, because a
+   * draining replica still uses capacity. Workers are exempt, so that they can finish their jobs.
    */
   #freeCapacityIfNeeded(): void {
     for (const [service, own] of this.#locals) {
@@ -521,7 +550,8 @@ export class Scheduler {
       hasKnownPeers: this.#hasKnownPeers,
       services: [...this.#services.values()].map(service => service.saved()),
     }
-    // The durations in placement's part change all the time. Its other values do not.
+    // Use a fixed time (0) for the comparison, because the durations in placement's state would
+    // otherwise differ on every pass.
     const json = JSON.stringify([facts, this.#placement.saved(0)])
     if (json === this.#savedJson) return
     this.#savedJson = json

@@ -1,17 +1,17 @@
-/** Says why a replica starts, stops or is given up. */
+/** Messages that explain why a replica starts, stops or counts as failed. */
 import { count, ifKnown, say, sentenceMaker, type Sentences } from '../../base/tools/index.ts'
 import type { ReplicaCause } from '../placement/index.ts'
 import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sentences.ts'
 
-/** An event of a replica on this host. */
+/** An event that concerns a replica on this host. */
 export type ReplicaMessage =
-  /** Placement has started or stopped a replica on this host. */
+  /** Placement started or stopped a replica on this host. */
   | {
       readonly code: 'replica-starts' | 'replica-stops'
       readonly replica: string
       readonly cause: ReplicaCause
     }
-  /** A replica is ready on its host, but balancers do not use it. */
+  /** A replica is ready on its host, but the load balancers don't use it. */
   | { readonly code: 'replica-unreachable' }
 
 export const REPLICA_SENTENCES: Sentences<ReplicaMessage> = {
@@ -27,7 +27,10 @@ export const toSentence = sentenceMaker<ReplicaMessage | ServiceMessage>({
   code: { ...REPLICA_SENTENCES, ...SERVICE_REASONS },
 })
 
-/** Returns undefined for a cause that this version does not know. */
+/**
+ * Describes why a replica starts or stops. Returns undefined for a cause that this version of Muster
+ * doesn't know.
+ */
 function placementCause(cause: ReplicaCause | undefined): string | undefined {
   switch (cause?.code) {
     case 'too-few':

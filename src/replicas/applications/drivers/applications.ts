@@ -49,7 +49,7 @@ interface ApplicationsDeps {
   readonly log: Log
   readonly stateDir: string
   readonly runDir: string
-  /** The release sets with which the agent has started. */
+  /** The release sets that the agent started with. */
   readonly releaseSets: Readonly<Record<string, ReleaseSet>>
   readonly serf: Pick<Serf, 'local' | 'members'>
   readonly state: SharedState
@@ -62,7 +62,7 @@ type Apply = (application: string, releaseSet: ReleaseSet | undefined, user: str
 
 const PASS_MS = 1_000
 
-/** The last complete deploy of each application. It is a table of the shared state. */
+/** The table in the shared state that holds the last completed deploy of each application. */
 export class CompleteReleases {
   readonly #table: Table<DeployId>
   readonly #clock: Clock
@@ -77,29 +77,41 @@ export class CompleteReleases {
     return deploy && isPlausibleTime(deploy.number * 1_000, this.#clock.wallMs()) ? deploy : undefined
   }
 
-  /** Returns the number of the last complete deploy of a service's or a pool's application, or 0. */
+  /**
+   * Returns the number of the last completed deploy of the application that a service or pool belongs
+   * to, or 0 if there is none.
+   */
   numberOf(service: string): number {
     return this.get(applicationOf(service))?.number ?? 0
   }
 
-  /** @throws the errors of `Table.set` */
+  /**
+   * Records an application's last completed deploy in the shared state.
+   * @throws any error from `Table.set`
+   */
   set(application: string, deploy: DeployId): Promise<void> {
     return this.#table.set(application, deploy)
   }
 
-  /** @returns a function that removes the listener */
+  /** Calls the listener whenever the table changes. Returns a function that removes the listener. */
   onChange(listener: () => void): () => void {
     return this.#table.onChange(() => listener())
   }
 }
 
-/** Announces the deploys that this host has, so that its first gossip message includes them. */
+/**
+ * Announces this host's completed deploys at startup, so that its first gossip message already includes
+ * them.
+ */
 export function announceFirstDeploys(stateDir: string, tags: ApplicationsDeps['tags']): void {
   for (const name of applicationsIn(stateDir))
     tags.setDeploy(name, savedOrNothing(stateDir, name).complete[0]?.number)
 }
 
-/** Connects each `Application` of this host with its files, the cluster and the configuration. */
+/**
+ * Manages the `Application` objects on this host, and connects them to their files, the cluster and the
+ * agent's configuration.
+ */
 export class Applications {
   readonly #deps: ApplicationsDeps
   readonly #inCluster: CompleteReleases
@@ -107,7 +119,7 @@ export class Applications {
   readonly #topologies = new WeakMap<Deploy, Topology | undefined>()
   readonly #all = new Map<string, Application>()
   readonly #changes: Listeners
-  /** The applications whose former releases may have left processes behind. */
+  /** The applications whose previous releases may have left processes behind. */
   readonly #switched = new Set<string>()
   #apply: Apply = () => Promise.reject(new Error('the agent is starting'))
 
@@ -119,11 +131,14 @@ export class Applications {
     for (const name of applicationsIn(deps.stateDir)) this.#get(name)
   }
 
-  /** Lets all applications follow their rule, until `signal` aborts. */
+  /**
+   * Starts the control loop that keeps every application on the right release. The loop runs until
+   * `signal` aborts.
+   */
   follow(apply: Apply, signal: AbortSignal, scope: Scope): void {
     this.#apply = apply
     const passes = async () => {
-      // A failure is in the application's alert.
+      // Errors can be ignored here, because each application reports its error as an alert.
       if (!signal.aborted) await Promise.allSettled([...this.#all.values()].map(each => each.pass()))
       if (!signal.aborted) for (const name of this.#switched) this.#killLeftovers(name)
       for (const {
@@ -141,35 +156,50 @@ export class Applications {
     })
   }
 
-  /** Lets the workers wait for the cluster at the next start. */
+  /**
+   * Removes the marker that lets workers start immediately, so that they wait for contact with the
+   * cluster the next time the agent starts.
+   */
   forgetWorkers(): void {
     for (const name of this.#all.keys()) noteWorkers(this.#deps.runDir, name, false)
   }
 
-  /** Calls the listener when `versionOf` may have changed. @returns a function that removes the listener */
+  /**
+   * Calls the listener when `versionOf` may have changed.
+   * @returns a function that removes the listener
+   */
   onChange(listener: () => void): () => void {
     const stops = [this.#changes.add(listener), this.#inCluster.onChange(listener)]
     return () => stops.forEach(stop => stop())
   }
 
-  /** Returns what placement must know of an application's version on this host. */
+  /**
+   * Returns the deploy state that replica placement needs. `took` is the number of the deploy that this
+   * host runs, and `deploy` is the number of the cluster's last completed deploy.
+   */
   versionOf(name: string) {
     const { announced: took, hasLease } = this.#get(name)
     const deploy = this.#inCluster.get(name)?.number ?? 0
     return { took, deploy, isOutdated: took < deploy, isDeploying: hasLease }
   }
 
-  /** True while this host tries a service for an open deploy. */
+  /** Returns true while this host is testing the service for a deploy that is in progress. */
   isTried(service: string): boolean {
     return this.#all.get(applicationOf(service))?.tries.includes(service) === true
   }
 
-  /** True for a service of an application that is not being moved to a new release, so a change of it is a rollback. */
+  /**
+   * Returns true if the service's application isn't currently moving to a new release, which means that
+   * any change to the service is a rollback.
+   */
   isRollingBack(service: string): boolean {
     return this.#all.get(applicationOf(service))?.isTryingNewRelease === false
   }
 
-  /** Returns the release from which scheduled services may run. Undefined while this host may have missed a deploy. */
+  /**
+   * Returns the release from which scheduled services may run, or undefined while this host may have
+   * missed a deploy.
+   */
   currentReleaseOf(name: string): string | undefined {
     return this.#all.get(name)?.currentRelease
   }
@@ -199,7 +229,7 @@ export class Applications {
     )
   }
 
-  /** Returns the release set that would be active if a deploy were complete. */
+  /** Returns the release set that would be active once the given deploy has completed. */
   releaseSetAfter(
     name: string,
     { release, keepsDatabases }: Pick<Deploy, 'release' | 'keepsDatabases'>,
@@ -208,17 +238,26 @@ export class Applications {
     return { complete: release, ...(keepsDatabases && { databases }), hasWorkers: true }
   }
 
-  /** @throws the errors of `Application.offer` */
+  /**
+   * Records that root allows this host to run a deploy of the application.
+   * @throws any error from `Application.offer`
+   */
   offer(name: string, deploy: Omit<Deploy, 'atMs'>): Promise<void> {
     return this.#get(name).offer({ ...deploy, atMs: this.#deps.clock.wallMs() })
   }
 
-  /** @throws the errors of `Application.reload` */
+  /**
+   * Activates the application's release set again, after a release's file was replaced.
+   * @throws any error from `Application.reload`
+   */
   reload(name: string): Promise<void> {
     return this.#get(name).reload()
   }
 
-  /** Maps each application to its complete release. One whose file is damaged has an alert, and is left out. */
+  /**
+   * Maps each application to the release of its last completed deploy. Omits an application whose
+   * release file is damaged, which an alert already reports.
+   */
   activeReleases(): Map<string, Release> {
     const read = ({ name, saved }: Application) => {
       try {
@@ -232,7 +271,10 @@ export class Applications {
     return new Map([...this.#all.values()].flatMap(read))
   }
 
-  /** Returns the hosts of the complete releases. The failover asks four times a second, so each file is read once. */
+  /**
+   * Returns the topology of each application's last completed deploy. The results are cached, because
+   * the failover logic calls this four times a second.
+   */
   topologies(): Topology[] {
     return [...this.#all.values()].flatMap(
       ({
@@ -255,7 +297,10 @@ export class Applications {
     return this.#all.get(name)?.saved.offers.find(deploy => deploy.number === number)
   }
 
-  /** Returns an offered deploy. @throws NotFoundError */
+  /**
+   * Returns the offered deploy that has this number.
+   * @throws NotFoundError if there is no such offer
+   */
   offerOf(name: string, number: number): Deploy {
     const offer = this.findOffer(name, number)
     if (offer === undefined)
@@ -263,10 +308,16 @@ export class Applications {
     return offer
   }
 
-  /** @throws NotFoundError, and the errors of `Application.follow` */
+  /**
+   * Handles a lease request from a deploy job. When a lease is opened, the response also describes the
+   * release's services and domains.
+   * @throws NotFoundError if the application was never deployed on this host
+   * @throws any error from `Application.follow`
+   */
   async lease(request: LeaseRequest): Promise<LeaseReport> {
     const { application: name, stage, release } = request
-    const application = this.#all.get(name) // a member must not invent applications
+    // Not `#get`, because other members must not be able to create applications.
+    const application = this.#all.get(name)
     if (application === undefined) throw new NotFoundError(`${name} was never deployed here`)
     const isWorking = !(await application.follow(request))
     this.#changes.notify()
@@ -286,7 +337,10 @@ export class Applications {
     return { isWorking, services: servicesOf(next, old, replicasOf), domains: domainsOf(next, old) }
   }
 
-  /** Waits until only the wanted instances run, because an old one may need its children until its end. */
+  /**
+   * Kills the processes that previous releases left behind. Does nothing until all old instances have
+   * exited, because an old instance may need its child processes until then.
+   */
   #killLeftovers(name: string): void {
     const { supervisor, log } = this.#deps
     const own = supervisor.services().filter(service => applicationOf(service.name) === name)

@@ -9,7 +9,7 @@ import { pathsOf, userOf } from '../schema.ts'
 import { serverOn } from '../volumes.ts'
 import { readRunning } from './files.ts'
 
-/** One application on this host. */
+/** Identifies one application on this host, and gives access to its volumes. */
 export interface DataPlace {
   readonly stateDir: string
   readonly application: string
@@ -26,7 +26,10 @@ export function dataPlaceOf(
   return { stateDir, application, volumes }
 }
 
-/** Maps each replica, such as `web.2`, to its containers, the last started first. @throws Docker's errors */
+/**
+ * Maps each replica name, such as `web.2`, to the replica's containers, most recently started first.
+ * @throws if the request to Docker fails
+ */
 export async function containersOf({ stateDir, application, volumes }: DataPlace) {
   const all = await listContainers(volumes.docker, {
     label: [`${LABELS.agent}=${join(stateDir, 'services')}`],
@@ -40,7 +43,11 @@ export async function containersOf({ stateDir, application, volumes }: DataPlace
   return groupBy(own, each => shortNameOf(keyOf(each)).replace(/\.(b|run)$/, ''))
 }
 
-/** Returns the container in which a volume's database server is running, if it is. @throws Docker's errors */
+/**
+ * Returns the running container of the database server that uses a volume, or undefined if there is
+ * none.
+ * @throws if the request to Docker fails
+ */
 export async function findRunningServer(
   place: DataPlace,
   volume: string,

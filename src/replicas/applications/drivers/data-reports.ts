@@ -1,4 +1,7 @@
-/** Tells `muster status` and `muster volumes` where the data of applications is. It does nothing until somebody asks. */
+/**
+ * Reports where the data of applications is stored, for `muster status` and `muster volumes`. All the
+ * work is done on request, and nothing runs in the background.
+ */
 import { JobQueue } from '../../../base/tools/index.ts'
 import { NotFoundError } from '../../../cluster/api/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
@@ -18,7 +21,10 @@ interface DataReportsDeps {
   readonly peers: Pick<Peers, 'askEach'>
 }
 
-/** A host counts sizes for this long. A volume with too many files then has none. */
+/**
+ * How long a host may spend measuring the size of its volumes. A volume that has too many files to
+ * measure in this time is reported without a size.
+ */
 const COUNT_MS = { quick: 1_000, patient: 6_000 }
 const RESPONSE_MS = 2_000
 const COUNTS_AT_ONCE = 4
@@ -31,7 +37,11 @@ export class DataReports {
     this.#deps = deps
   }
 
-  /** Asks the application's hosts. For a silent one, the table answers. @throws NotFoundError */
+  /**
+   * Lists an application's volumes by querying all of its hosts. For a host that doesn't respond, the
+   * entries come from the volume table that is saved on this host.
+   * @throws NotFoundError if the application was never deployed on this host
+   */
   async volumes(application: string, isQuick = false): Promise<VolumeList> {
     const { stateDir, serf, peers } = this.#placeOf(application)
     const table = readVolumes(stateDir, application)
@@ -81,7 +91,10 @@ export class DataReports {
     }
   }
 
-  /** @throws NotFoundError */
+  /**
+   * Lists the application's volumes on this host, with their sizes.
+   * @throws NotFoundError if the application was never deployed on this host
+   */
   ownVolumes(application: string, isQuick = false): Promise<StoredVolume[]> {
     const place = this.#placeOf(application)
     return this.#shared(`${application} ${isQuick}`, async () => {
@@ -104,7 +117,10 @@ export class DataReports {
     })
   }
 
-  /** Requests share a search that runs, so that no member can start many. */
+  /**
+   * Runs `search`, or joins the search that is already running for `key`, so that a member can't start
+   * many searches at once.
+   */
   #shared<T>(key: string, search: () => Promise<T>): Promise<T> {
     if (!this.#searches.has(key))
       this.#searches.set(

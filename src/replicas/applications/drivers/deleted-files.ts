@@ -1,4 +1,7 @@
-/** Measures files that were deleted while they are open or mapped. They take disk space, but `du` doesn't find them. */
+/**
+ * Measures files that were deleted while they are open or mapped. They take disk space, but `du`
+ * doesn't find them.
+ */
 import { execFile } from 'node:child_process'
 import { statfs } from 'node:fs/promises'
 import { groupBy, sumOf, systemProgram } from '../../../base/tools/index.ts'
@@ -16,7 +19,10 @@ interface DeletedFile {
   readonly link: string
 }
 
-/** Returns the bytes or inodes of the deleted files that these processes hold on the disk of `path`. Opens none of them. */
+/**
+ * Returns the total bytes or inodes of the deleted files that these processes hold open on the disk
+ * that contains `path`. Doesn't open any of the files.
+ */
 export async function measureDeletedFiles(
   pids: readonly number[],
   path: string,
@@ -52,7 +58,10 @@ function parseLine(line: string): DeletedFile {
   return { device, inode, bytes: Number(blocks) * BLOCK_BYTES, link }
 }
 
-/** @param files files of one device. The first that is still open decides */
+/**
+ * Returns true if the files are on `disk`. All `files` must be on the same device, so it is enough to
+ * check the first file that is still open.
+ */
 async function isOnDisk(files: readonly DeletedFile[], disk: string): Promise<boolean> {
   for (const { link } of files) {
     const found = await identifyDisk(link).catch(() => undefined)
@@ -61,7 +70,11 @@ async function isOnDisk(files: readonly DeletedFile[], disk: string): Promise<bo
   return false
 }
 
-/** The device number can't identify the disk, because each writable layer has its own. A layer does report the size of its disk. */
+/**
+ * Identifies the disk that contains `path` by the disk's size. The device number can't be used, because
+ * each writable layer has its own device number, whereas a layer does report the size of the underlying
+ * disk.
+ */
 async function identifyDisk(path: string): Promise<string> {
   const { blocks, bsize } = await statfs(path)
   return `${blocks} blocks of ${bsize} bytes`

@@ -41,7 +41,11 @@ function mountDisk(size: string): string {
   return directory
 }
 
-/** Starts a shell whose child has the file open twice. Both exit when their input ends. @returns the shell's pid */
+/**
+ * Starts a shell whose child process holds a deleted file open twice. Both processes exit when their
+ * standard input closes.
+ * @returns the shell's pid
+ */
 async function holdDeletedFile(cwd: string, sizeMib: number, enterDirectory = ':') {
   const script = `${enterDirectory}
     head -c ${sizeMib * MIB} /dev/zero >large

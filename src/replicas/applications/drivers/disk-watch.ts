@@ -1,4 +1,4 @@
-/** Warns of a disk that is nearly full, and finds out who has its space. */
+/** Warns when the disk is nearly full, and finds out what is using the space. */
 import { statfsSync, statSync } from 'node:fs'
 import * as z from 'zod'
 import type { DockerClient } from '../../../base/docker/index.ts'
@@ -11,9 +11,16 @@ import { measureDeletedFiles } from './deleted-files.ts'
 import { applicationsIn } from './files.ts'
 import { pathsOf } from '../schema.ts'
 
-/** The warning begins and ends at these shares of the disk. A large disk has room for long even then. */
+/**
+ * The alert is raised when the used fraction of the disk reaches `begins`, and clears when it drops
+ * below `ends`. A disk with at least `freeBytes` free never counts as low on space, because that much
+ * lasts a long time.
+ */
 const LOW = { begins: 0.9, ends: 0.88, freeBytes: 20 * 2 ** 30 }
-/** Counting is slow. It is repeated after this time, or if the used share has changed by this much. */
+/**
+ * Measuring disk usage is slow, so it is only repeated after `ms`, or when the used fraction of the
+ * disk has changed by more than `share`.
+ */
 const RECOUNT = { ms: 1_800_000, share: 0.02 }
 const USERS_MAX = 3
 const OTHER_FOLDERS = ['/var/log', '/var/cache', '/var/tmp', '/tmp', '/home', '/root', '/srv', '/opt']
@@ -39,7 +46,7 @@ export class DiskWatch {
   readonly #engine: DockerClient
   readonly #clock: Clock
   readonly #services: () => readonly RunningService[]
-  /** Undefined while the disk has room. */
+  /** The result of the last measurement. Undefined while the disk has enough free space. */
   #counted: { users: DiskUser[]; unit: Unit; share: number; atMs: number } | undefined
 
   constructor(
@@ -62,6 +69,9 @@ export class DiskWatch {
     return this.#counted && share >= LOW.ends ? [{ code: 'disk-low', ...fields }] : []
   }
 
+  /**
+   * Measures what is using the disk if it is nearly full, unless the last measurement is still current.
+   */
   async look(signal: AbortSignal): Promise<void> {
     const { share, unit, used } = usageOf(this.#stateDir)
     const [last, atMs] = [this.#counted, this.#clock.nowMs()]
@@ -95,7 +105,10 @@ export class DiskWatch {
     return users
   }
 
-  /** The scopes also contain builds and daemons, but they exist only with systemd, and don't contain every container. */
+  /**
+   * Lists the application's processes, from both its services and its systemd scopes. The scopes also
+   * cover builds and daemons, but they only exist with systemd and don't include every container.
+   */
   #pidsOf(application: string): number[] {
     const ofServices = this.#services().flatMap(({ spec, pid }) =>
       spec.application === application && pid !== undefined ? familyOf(pid) : [],
@@ -103,7 +116,10 @@ export class DiskWatch {
     return [...new Set([...ofServices, ...findScopes({ application }).flatMap(pidsOf)])]
   }
 
-  /** If the engine does not answer, its files count among the others. */
+  /**
+   * Asks Docker how much disk space its images, containers and volumes use. If Docker doesn't respond,
+   * that space is reported under "other files".
+   */
   async #askEngine(applications: readonly string[], signal: AbortSignal): Promise<DiskUser[]> {
     const usage = await this.#engine
       .ask('GET', '/system/df', EngineUsage, { signal })
@@ -122,7 +138,10 @@ export class DiskWatch {
   }
 }
 
-/** Reads the use of the scarcer unit, as `df` does: space that is reserved for root is not free. */
+/**
+ * Returns the usage of the disk in bytes or inodes, whichever is scarcer. As in `df`, space that is
+ * reserved for root doesn't count as free.
+ */
 function usageOf(path: string): { unit: Unit; used: number; share: number; isFull: boolean } {
   try {
     const { blocks, bfree, bavail, bsize, files, ffree } = statfsSync(path)
@@ -133,7 +152,8 @@ function usageOf(path: string): { unit: Unit; used: number; share: number; isFul
       ? { unit: 'inodes', used: files - ffree, share: 1 - ffree / files, isFull: isFull || ffree === 0 }
       : { unit: 'bytes', used, share, isFull }
   } catch {
-    return { unit: 'bytes', used: 0, share: 0, isFull: false } // whoever writes there reports the error
+    // Whatever writes to this path will report the error.
+    return { unit: 'bytes', used: 0, share: 0, isFull: false }
   }
 }
 

@@ -1,4 +1,7 @@
-/** Reads the files of applications. The configuration needs them at once, so nothing here is asynchronous. */
+/**
+ * Reads the state and release files of applications. All functions are synchronous, because the
+ * configuration needs the results immediately.
+ */
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { hasCode, messageOf } from '../../../base/tools/index.ts'
 import { type ReleaseSet, releasesOf } from '../release-set.ts'
@@ -17,18 +20,24 @@ import {
 
 const NOTHING_SAVED: SavedApplication = { complete: [], offers: [] }
 
-/** Returns the names of the applications that have a folder on this host. */
+/** Returns the names of the applications that have a directory on this host. */
 export function applicationsIn(stateDir: string): string[] {
   const folder = applicationsFolderOf(stateDir)
   return existsSync(folder) ? readdirSync(folder).filter(name => APPLICATION_NAME.test(name)) : []
 }
 
-/** @throws an error that names the file */
+/**
+ * Reads an application's saved state. Returns an empty state if the file doesn't exist.
+ * @throws if the file is unreadable or damaged. The message names the file.
+ */
 export function readSaved(stateDir: string, application: string): SavedApplication {
   return readJson(pathsOf(stateDir, application).state, SavedApplication) ?? NOTHING_SAVED
 }
 
-/** @throws an error that names the file */
+/**
+ * Reads the file of one of an application's releases.
+ * @throws if the file is missing, unreadable or damaged. The message names the file.
+ */
 export function readRelease(stateDir: string, application: string, id: string): Release {
   const path = pathsOf(stateDir, application).release(id)
   const release = readJson(path, Release)
@@ -36,7 +45,10 @@ export function readRelease(stateDir: string, application: string, id: string): 
   return release
 }
 
-/** With a damaged file, the application waits for its next deploy. The configuration warns of that. */
+/**
+ * Reads an application's saved state, or returns an empty state if the file is damaged. The application
+ * then waits for its next deploy, and loading the configuration produces a warning.
+ */
 export function savedOrNothing(stateDir: string, name: string): SavedApplication {
   try {
     return readSaved(stateDir, name)
@@ -45,7 +57,10 @@ export function savedOrNothing(stateDir: string, name: string): SavedApplication
   }
 }
 
-/** A release whose file is damaged must not block the next one. */
+/**
+ * Reads a release, or returns undefined if its file is missing or damaged, so that a damaged release
+ * can't block the next deploy.
+ */
 export function readReleaseIfAny(
   stateDir: string,
   application: string,
@@ -58,7 +73,10 @@ export function readReleaseIfAny(
   }
 }
 
-/** Returns the complete release, with the databases that run. Undefined if there is none, or if a file is damaged. */
+/**
+ * Returns the release of the last completed deploy, combined with the databases that are currently
+ * running. Returns undefined if no deploy has completed, or if a file is damaged.
+ */
 export function readRunning(stateDir: string, application: string): Release | undefined {
   try {
     const saved = readSaved(stateDir, application)
@@ -71,20 +89,26 @@ export function readRunning(stateDir: string, application: string): Release | un
   }
 }
 
-/** Returns the releases of the complete deploys, the newest first. A damaged one is undefined. */
+/**
+ * Returns the releases of the completed deploys, newest first. The entry for a damaged release is
+ * undefined.
+ */
 export function readCompleteReleases(stateDir: string, application: string): (Release | undefined)[] {
   return savedOrNothing(stateDir, application).complete.map(({ release }) =>
     readReleaseIfAny(stateDir, application, release),
   )
 }
 
-/** Returns the volumes that this host remembers. If the file is damaged, the releases and the other hosts still tell them. */
+/**
+ * Returns this host's table of the application's volumes. A damaged file is ignored, because the
+ * volumes can still be derived from the releases and from the other hosts.
+ */
 export function readVolumes(stateDir: string, application: string): VolumeTable {
   let saved: VolumeTable | undefined
   try {
     saved = readJson(pathsOf(stateDir, application).volumes, VolumeTable)
   } catch {
-    // the next deploy writes it anew
+    // the next deploy rewrites the file
   }
   return savedOrNothing(stateDir, application).complete.reduceRight(
     (table, { number, release }) =>
@@ -95,7 +119,10 @@ export function readVolumes(stateDir: string, application: string): VolumeTable 
   )
 }
 
-/** Returns the release set with which an agent starts. @throws the errors of `readSaved` */
+/**
+ * Reads the release set that the agent starts with. Returns undefined if no deploy has completed.
+ * @throws any error from `readSaved`
+ */
 export function savedReleaseSetOf(
   stateDir: string,
   runDir: string,
@@ -114,7 +141,7 @@ export function savedReleaseSetOf(
   )
 }
 
-/** True if `muster restore` has stopped this deploy's services here. */
+/** Returns true if `muster restore` has stopped this deploy's services on this host. */
 export function hasFence(
   stateDir: string,
   application: string,
@@ -124,14 +151,21 @@ export function hasFence(
   return existsSync(fence) && Number(readFileSync(fence, 'utf8')) === deploy?.number
 }
 
-/** @throws the system's error */
+/**
+ * Creates or removes the marker file that lets the application's workers start immediately after the
+ * agent restarts.
+ * @throws the system error if the file can't be changed
+ */
 export function noteWorkers(runDir: string, application: string, mayRun: boolean): void {
   const path = workersFileOf(runDir, application)
   if (mayRun) writeFileSync(path, '')
   else rmSync(path, { force: true })
 }
 
-/** The error does not quote the file, because that has secrets. */
+/**
+ * Reads and validates a JSON file, or returns undefined if it doesn't exist. Error messages never quote
+ * the file's contents, because they include secrets.
+ */
 function readJson<T>(path: string, schema: { parse(json: unknown): T }): T | undefined {
   try {
     return schema.parse(JSON.parse(readFileSync(path, 'utf8')))
@@ -142,7 +176,10 @@ function readJson<T>(path: string, schema: { parse(json: unknown): T }): T | und
   }
 }
 
-/** Returns undefined if the file is missing or damaged. The addresses in the release count then. */
+/**
+ * Reads the saved public IP addresses. Returns undefined if the file is missing or damaged, in which
+ * case the addresses in the release are used.
+ */
 export function readPublicIps(stateDir: string): PublicIps | undefined {
   try {
     return PublicIps.parse(JSON.parse(readFileSync(publicIpsFileOf(stateDir), 'utf8')))

@@ -1,4 +1,7 @@
-/** Finds the processes of writable layers by their group, which a process cannot leave. That also works on a host without slices. */
+/**
+ * Finds the processes of a writable layer by their group ID, which a process can't change. This also
+ * works on hosts without systemd slices.
+ */
 import { readFileSync, statSync } from 'node:fs'
 import { findAccount, processIds, readProc } from '../../../base/tools/index.ts'
 import { LAYER_GIDS } from '../../../host/supervisor/index.ts'
@@ -11,16 +14,16 @@ interface Credentials {
   readonly gid: number
 }
 
-/** Returns the primary groups of all processes. */
+/** Returns the primary group IDs of all running processes. */
 export function gidsInUse(): Set<number> {
   return new Set([...allProcesses().values()].map(({ gid }) => gid))
 }
 
 /**
- * Kills what the former releases of an application have left running. A process that root still waits for
- * runs on, such as that of `muster run`.
+ * Kills the processes that an application's previous releases left running. A process is spared if a
+ * root process is still waiting for it, as is the case with `muster run`.
  * @param userName the application's user
- * @param layers the writable layers whose processes run on
+ * @param layers the writable layers whose processes must keep running
  */
 export function killLeftovers(userName: string, layers: readonly string[]): void {
   const user = findAccount(userName)?.uid
@@ -35,14 +38,21 @@ export function killLeftovers(userName: string, layers: readonly string[]): void
     if (isInLayer(found, user) && !kept.includes(found.gid) && !isWaitedFor(found)) kill(pid)
 }
 
-/** Kills the processes in all layers of a user. A child that is forked meanwhile escapes. @returns false if there was none */
+/**
+ * Kills a user's processes in all writable layers. A child process that is forked during the call is
+ * missed.
+ * @returns false if there were no processes to kill
+ */
 export function killInLayers(user: number): boolean {
   const own = [...allProcesses()].filter(([, found]) => isInLayer(found, user))
   for (const [pid] of own) kill(pid)
   return own.length > 0
 }
 
-/** The user's id alone says nothing, because an image can have the same one. */
+/**
+ * Returns true if a process runs as `user` in a writable layer. The user ID alone isn't enough, because
+ * a container image can use the same ID.
+ */
 function isInLayer({ uid, gid }: Credentials, user: number): boolean {
   return uid === user && gid >= LAYER_GIDS.first && gid <= LAYER_GIDS.last
 }
@@ -56,7 +66,8 @@ function allProcesses(): Map<number, Credentials> {
   for (const pid of processIds()) {
     const status = readProc('', () => readFileSync(`/proc/${pid}/status`, 'utf8'))
     const field = (name: string) => Number(new RegExp(`^${name}:\\s+(\\d+)`, 'm').exec(status)?.[1])
-    // A process whose first thread has ended looks like a zombie.
+    // A process whose main thread has exited looks like a zombie, even though its other threads are
+    // still running.
     const isAlive = status !== '' && (!/^State:\s+[ZX]/m.test(status) || field('Threads') > 1)
     if (isAlive) all.set(pid, { parent: field('PPid'), uid: field('Uid'), gid: field('Gid') })
   }

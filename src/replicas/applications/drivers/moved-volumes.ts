@@ -1,22 +1,31 @@
-/** Tells a host that has missed a deploy that its data is in use elsewhere. It is a table of the shared state. */
+/**
+ * A table in the shared state that tells a host that missed a deploy when its data is now in use on
+ * another host.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import type { SharedState, Table } from '../../../cluster/state/index.ts'
 import type { SavedApplication } from '../schema.ts'
 import { readVolumes } from './files.ts'
 
-/** `only` has the volumes that a deploy uses on exactly one host. */
+/**
+ * One application's entry. `only` lists the volumes that the deploy uses on exactly one host, each with
+ * that host's IP address.
+ */
 const Moved = z.object({
   deploy: z.int(),
   only: z.array(z.object({ name: z.string(), ip: z.string().optional() })),
 })
-/** This many fit into an entry. */
+/** The maximum number of volumes that fit into one entry of the shared state. */
 const VOLUMES_MAX = 8
 
 export class MovedVolumes {
   readonly #table: Table<z.output<typeof Moved>>
   readonly #stateDir: string
-  /** This host's own entries. Each needs several files, and is compared each second. */
+  /**
+   * The entries that this host has computed, by application. They are cached because computing an entry
+   * reads several files, and the entries are compared with the shared state every second.
+   */
   readonly #own = new Map<string, z.output<typeof Moved>>()
 
   constructor(deps: { readonly state: SharedState; readonly stateDir: string }) {
@@ -24,7 +33,11 @@ export class MovedVolumes {
     this.#stateDir = deps.stateDir
   }
 
-  /** Call it while this host has the cluster's last deploy. The entry comes back if a member changes it. @throws the errors of `Table.set` */
+  /**
+   * Publishes which hosts the application's volumes are on, and restores the entry if another member
+   * has changed it. Only call this while this host has the cluster's latest deploy.
+   * @throws any error from `Table.set`
+   */
   async announce(application: string, deploy: number): Promise<void> {
     const known = this.#own.get(application)
     const own = known?.deploy === deploy ? known : { deploy, only: this.#readPlaces(application) }
@@ -34,8 +47,10 @@ export class MovedVolumes {
   }
 
   /**
-   * True if a deploy that this host has missed uses one of its volumes on another host, whichever of the two copies is newer.
-   * @param inCluster the number of the cluster's last deploy. The next deploy has a higher one, so it also ends a forged entry
+   * Returns true if this host missed a deploy that uses one of this host's volumes on another host. It
+   * doesn't matter which of the two copies is newer.
+   * @param inCluster the number of the cluster's last deploy. An entry with a higher number is ignored,
+   *   so the next deploy also invalidates a forged entry.
    */
   hasLeft(
     application: string,
@@ -59,7 +74,10 @@ export class MovedVolumes {
     )
   }
 
-  /** The volumes that have moved come first, because they have higher generations. */
+  /**
+   * Lists up to `VOLUMES_MAX` volumes that are in use on exactly one host. Higher generations come
+   * first, so that volumes that have moved take priority.
+   */
   #readPlaces(application: string) {
     const { volumes, deploy } = readVolumes(this.#stateDir, application)
     const used = volumes.filter(volume => volume.deploy === deploy)

@@ -1,4 +1,4 @@
-/** Lists the volumes of an application that this host really has. It changes nothing. */
+/** Lists the volumes of an application that actually exist on this host, without changing anything. */
 import { shortNameOf } from '../../../cluster/tags/tags.ts'
 import {
   type AppDirectory,
@@ -14,9 +14,10 @@ import type { DataPlace } from './data-place.ts'
 import { readRunning, readVolumes } from './files.ts'
 
 /**
- * Also lists the volumes that the table doesn't know. It measures no sizes.
+ * Lists the application's volumes on this host, including any that aren't in the volume table. Doesn't
+ * measure their sizes.
  * @param ip this host's address in the cluster
- * @param signal ends the wait for Docker
+ * @param signal aborts the request to Docker
  */
 export async function findStoredVolumes(place: DataPlace, ip: string, signal: AbortSignal) {
   const { stateDir, application, volumes } = place
@@ -41,7 +42,7 @@ export async function findStoredVolumes(place: DataPlace, ip: string, signal: Ab
   return stored
 }
 
-/** Returns the services of a release that write to a volume, or read it. */
+/** Returns the names of the release's services that read from or write to a volume. */
 export function servicesOn(
   { name, generation, folder }: Pick<StoredVolume, 'name' | 'generation' | 'folder'>,
   release: Release | undefined,
@@ -51,7 +52,8 @@ export function servicesOn(
     const isMounted = sources.some(source =>
       isBindMount(source) ? isWithin(folder ?? name, source) : shortNameOf(source) === name,
     )
-    // Every process gets DATA_DIR. If none has ever had `data` here, any of them may have written the files.
+    // Every process gets a `DATA_DIR`. If no service has ever declared `data` on this host, any of the
+    // processes may have written the files in it.
     const isUndeclared = name === DATA_DIR && generation === undefined && service.image === undefined
     const isWriter = service.mounts?.some(({ volume, isReadOnly }) => volume === name && !isReadOnly)
     return isMounted || isUndeclared || isWriter ? shortNameOf(fullName) : []

@@ -1,4 +1,7 @@
-/** Measures what an application takes of this host. It does nothing until somebody asks. */
+/**
+ * Measures how much CPU, memory and disk space an application uses on this host. Measurements only
+ * start on request.
+ */
 import { type Clock, JobQueue, sleep } from '../../../base/tools/index.ts'
 import { NotFoundError } from '../../../cluster/api/index.ts'
 import { readSliceUsage } from '../../../host/supervisor/index.ts'
@@ -23,9 +26,15 @@ interface Measured {
   countAtMs: number
 }
 
-/** The CPU is the mean since the last question, if that is between these ages. */
+/**
+ * CPU usage is averaged over the time since the previous request, provided that this time is within
+ * these limits.
+ */
 const CPU_SPAN_MS = { min: 300, max: 30_000 }
-/** Counting files is slow, so it runs in the background, and seldom. */
+/**
+ * Measuring disk usage is slow, so it runs in the background, with `pause` between measurements and a
+ * timeout of `max`.
+ */
 const COUNT_MS = { pause: 300_000, max: 60_000 }
 
 export class UsageMeter {
@@ -37,7 +46,11 @@ export class UsageMeter {
     this.#deps = deps
   }
 
-  /** The first response may lack the disk. @throws NotFoundError */
+  /**
+   * Returns the application's resource usage on this host. Disk usage is measured in the background, so
+   * it may be missing from the first result.
+   * @throws NotFoundError if the application was never deployed on this host
+   */
   async read(application: string): Promise<OwnUsage> {
     const { stateDir, clock } = this.#deps
     if (!applicationsIn(stateDir).includes(application))

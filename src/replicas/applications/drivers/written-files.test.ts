@@ -1,5 +1,5 @@
 /**
- * The search for data in a writable layer, on real directories.
+ * Tests the search for data in a writable layer, using real directories.
  * @module-tag root
  */
 import { expect, test } from 'vitest'
@@ -7,7 +7,11 @@ import { folderWith } from '../../../../test/support/folder-with.ts'
 import { shellIn } from '../../../../test/support/volume-host.ts'
 import { dataOfLayer } from './written-files.ts'
 
-/** @param script runs in the layer, where `files` has the written files and `lower` has those of the release */
+/**
+ * Sets up a layer with `script`, and returns the kind and path of the data found in it.
+ * @param script runs in the layer's directory, where `files` contains the written files and `lower`
+ *   contains the release's files
+ */
 async function search(script: string): Promise<string[]> {
   const layer = `${folderWith({ 'trees/app.0/files/app.js': '', 'layers/a.1/files/.log': '' })}/layers/a.1`
   shellIn(layer)(`ln -s ../../trees/app.0/files lower; ${script}`)

@@ -1,4 +1,4 @@
-/** Finds the data that an application wrote outside its volumes. It changes nothing. */
+/** Finds the data that an application wrote outside its volumes, without changing anything. */
 import {
   existsSync,
   lstatSync,
@@ -35,18 +35,28 @@ import {
 import { containersOf, type DataPlace } from './data-place.ts'
 import { readCompleteReleases } from './files.ts'
 
-/** Caches and temporary files are searched for a SQLite header until their paths have this total length. It doubles for those whose size fits SQLite's pages. */
+/**
+ * Limits how many cache and temporary files are checked for a SQLite header, by the total length of
+ * their paths. The limit is doubled for files whose size is a multiple of 512 bytes, as the size of a
+ * SQLite database is.
+ */
 const SCRATCH_LENGTH_MAX = 2_000_000
 const LINKS_MAX = 8
 const PATHS_MAX = 1_000
-/** A folder with such a file must change with each release, so it cannot be kept as a whole. An index often only hides a folder. */
+/**
+ * Matches source code files. A directory that contains code must be replaced by each release, so it
+ * can't be kept as a whole. `index.php` and `index.html` don't count, because they often only exist to
+ * hide a directory listing.
+ */
 const CODE =
   /(?<!(^|\/)index)\.(php|html?)$|\.([cm]?[jt]sx?|py|rb|go|rs|java|jar|exs?|sh|sql|prisma|s?css)$/
 
 /**
- * Looks at the processes, and at the last container of each replica. After a stop, it finds what they left.
- * Never rejects: the result has each problem.
- * @param named the paths in the next settings. Those of the settings that have written always count
+ * Finds the data that the application's processes, and the last container of each replica, wrote
+ * outside their volumes. This also works after the services were stopped. Never rejects, because errors
+ * are returned in each entry's `problem`.
+ * @param named the paths that the next release's settings declare. The paths that were declared by the
+ *   release that wrote the files always apply too.
  */
 export async function findWrittenFiles(
   place: DataPlace,
@@ -82,14 +92,17 @@ export async function findWrittenFiles(
   return (await Promise.all(looks)).filter(({ paths, problem }) => paths.length > 0 || problem)
 }
 
-/** Returns the folder of the layer in which the processes have last run, unless its files are set aside. */
+/**
+ * Returns the directory of the writable layer in which the application's processes last ran. Returns
+ * undefined if there is no such layer, or if its files have been set aside.
+ */
 export function lastLayerOf(place: DataPlace): string | undefined {
   const paths = pathsOf(place.stateDir, place.application)
   const id = lastReleaseOf(place)?.writableLayer
   if (id === undefined || !existsSync(paths.layer(id))) return undefined
   if (readCompleteReleases(place.stateDir, place.application)[0]?.origin)
     return realpathSync(paths.layer(id))
-  // The link can lead to a new layer already.
+  // Search the layers by name, because the symlink may already point to a new layer.
   const layers = readdirSync(paths.layers)
     .filter(name => name.startsWith(`${id}.`))
     .sort()
@@ -98,7 +111,10 @@ export function lastLayerOf(place: DataPlace): string | undefined {
   return last && !existsSync(`${last}/aside`) ? last : undefined
 }
 
-/** Returns the directories of a writable layer in which processes write, by the prefix that their paths have for people. */
+/**
+ * Returns the directories of a writable layer that processes write to. Each key is the prefix with
+ * which paths in that directory are shown to the user.
+ */
 export function layerDirectoriesOf(layer: string) {
   return {
     '': new AppDirectory(`${layer}/files`),
@@ -107,7 +123,7 @@ export function layerDirectoriesOf(layer: string) {
   }
 }
 
-/** Adds the `ephemeral` of the release that ran in a layer. */
+/** Adds the `ephemeral` paths of the release that ran in a layer to the given paths. */
 export function withLayerPaths(
   release: Release | undefined,
   { kept, ephemeral } = NO_PATHS,
@@ -115,7 +131,12 @@ export function withLayerPaths(
   return { kept, ephemeral: [...ephemeral, ...(namedPathsIn(release)[PROCESSES]?.ephemeral ?? [])] }
 }
 
-/** @param release the release that ran in the layer. @throws if the files can't be listed */
+/**
+ * Lists the data that processes wrote to a writable layer, grouped by directory where possible.
+ * @param release the release that ran in the layer
+ * @throws if the files can't be listed, if there are too many paths, or if a path can't be expressed in
+ *   `muster.yaml`
+ */
 export async function dataOfLayer(
   layer: string,
   release: Release | undefined,
@@ -125,7 +146,8 @@ export async function dataOfLayer(
   const directories = layerDirectoriesOf(layer)
   const isReleased = releasedFilesOf(layer)
   const chooseDirectory = folderChooserFor(`${layer}/lower`)
-  // A directory can have millions of files, so only its most important one is remembered.
+  // A directory can contain millions of files, so only remember its most important file and its total
+  // size.
   const folders = new Map<string, { best: { example: string; bytes: number }; bytes: number }>()
   const singleFiles = new Map<string, number>()
   const scratch: Pick<FileEntry, 'prefix' | 'path'>[] = []
@@ -172,12 +194,16 @@ export async function dataOfLayer(
   }))
 }
 
-/** Returns the last complete release that had services. */
+/** Returns the most recent release that had services and whose deploy completed. */
 export function lastReleaseOf(place: DataPlace): Release | undefined {
   return readCompleteReleases(place.stateDir, place.application).find(release => release?.origin)
 }
 
-/** A layer also has files that were only opened for writing, and the assets of other releases. Without an overlay, it has all files. */
+/**
+ * Returns a function that tests whether a file in a layer came from a release, rather than from the
+ * running application. A layer also contains release files that were only opened for writing, and the
+ * assets of other releases. Without an overlay file system, it contains all of the release's files.
+ */
 export function releasedFilesOf(layer: string): (entry: FileEntry) => boolean {
   const folder = resolve(layer, '../../trees')
   const trees = readdirSync(folder).filter(isProcessTree)
@@ -192,7 +218,11 @@ export function releasedFilesOf(layer: string): (entry: FileEntry) => boolean {
     entry.prefix === '' && (assets.has(entry.path) || trees.some(tree => isIn(tree, entry)))
 }
 
-/** Chooses the highest folder that the release leaves empty, or else the file's own folder if it has no code. */
+/**
+ * Returns a function that chooses which of a written file's parent directories to treat as data. It
+ * picks the outermost directory that is empty in the release, or else the file's own directory if that
+ * contains no code.
+ */
 function folderChooserFor(tree: string) {
   const known = new Map<string, 'empty' | 'files' | 'code'>()
   const contentOf = (folder: string): 'empty' | 'files' | 'code' => {
@@ -216,7 +246,11 @@ function folderChooserFor(tree: string) {
     )
 }
 
-/** Follows only the symlinks that stay inside a release's files, because a build can leave any. Nothing changes those files, so there is no race. */
+/**
+ * Returns the stats of a path in a release's files, or undefined if the path doesn't exist there. Only
+ * follows symlinks that stay inside `tree`, because a build can create symlinks to anywhere. There is
+ * no race condition, because a release's files never change.
+ */
 function statInTree(tree: string, path: string): Stats | undefined {
   const rest = path.split('/')
   const walked: string[] = []

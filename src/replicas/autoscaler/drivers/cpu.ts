@@ -7,10 +7,11 @@ export interface CpuTimes {
   /** The CPU time of the processes, including their children that have exited. */
   readonly runMs: number
   /**
-   * The time for which each thread was ready to run, but did not. Empty on kernels without `schedstat`.
+   * The time that each thread has spent waiting for a CPU while it was ready to run. Empty on kernels
+   * without `schedstat`.
    */
   readonly waitsMs: ReadonlyMap<string, number>
-  /** False if one of the processes has ended. */
+  /** False if any of the processes has exited. */
   readonly isComplete: boolean
 }
 
@@ -30,7 +31,8 @@ const SOCKET_TABLE_BYTES_MAX = 32_768
 
 export function readTimes(pids: readonly number[]): CpuTimes {
   const stats = pids.map(pid => readText(`/proc/${pid}/stat`)).filter(text => text !== '')
-  // The command in field 2 can contain spaces and `)`. The fields 14 to 17 are the times.
+  // Fields 14 to 17 hold the CPU times. Count from the last `)`, because the command in field 2 can
+  // contain spaces and `)`.
   const ticks = stats.flatMap(text =>
     text
       .slice(text.lastIndexOf(')') + 2)
@@ -65,7 +67,10 @@ export function readLimit(
   return cores > 0 ? { cgroup, cores } : undefined
 }
 
-/** Counts the connections that wait until a process accepts them on this port. */
+/**
+ * Counts the connections that are waiting to be accepted on `port`, in the network namespace of the
+ * process `pid`.
+ */
 export function readBacklog(pid: number, port: number): number {
   const hexPort = port.toString(16).toUpperCase().padStart(4, '0')
   const listener = new RegExp(`^ *\\d+: \\w+:${hexPort} \\S+ 0A \\w+:(\\w+) `, 'gm')
@@ -116,7 +121,10 @@ function readText(path: string): string {
   return attempt('', () => readFileSync(path, 'utf8'))
 }
 
-/** Returns `fallback` if `read` throws. A process can end at any time, and a kernel can lack a file. */
+/**
+ * Returns the result of `read`, or `fallback` if it throws. Errors are expected, because a process can
+ * exit at any time, and some kernels lack some of the files.
+ */
 function attempt<T>(fallback: T, read: () => T): T {
   try {
     return read()

@@ -1,13 +1,13 @@
-/** Decides when an orchestrator is called. Pure. */
+/** Decides when to call an orchestrator. This file is pure. */
 import { backoffMs } from '../../../base/tools/index.ts'
 
-/** The shortest pause between two calls. With it, servers that are lost together cause only one call. */
+/** The minimum delay between two calls, so that losing several servers at once only causes one call. */
 const PAUSE_MS_MIN = 1_000
-/** The initial pause before a call is repeated because it has failed, or because a server was lost. */
+/** The initial delay before a call is repeated after it failed, or after a server was lost. */
 const RETRY_MS = 2_000
 /**
- * A call is repeated if servers are still missing. This is the pause before the first repetition. A
- * machine needs at least this long to start.
+ * The initial delay before a successful call is repeated because servers are still missing. A machine
+ * needs at least this long to start.
  */
 const START_MS = 30_000
 const PAUSE_MS_MAX = 300_000
@@ -15,21 +15,20 @@ const PAUSE_MS_MAX = 300_000
 const STABLE_MS = 60_000
 
 /**
- * Schedules the orchestrator calls for one pool. A call is due when the desired replicas change. A call
- * is repeated if it has failed, or while servers are missing. Each repetition doubles the pause.
+ * Schedules the orchestrator calls for one pool. A call is due when the desired number of replicas
+ * changes. It is repeated if it failed or while servers are missing, and the delay doubles with each
+ * repetition.
  */
 export class CallSchedule {
   #desired = 0
   #servers = 0
   #last: { readonly desired: number; readonly isDone: boolean; readonly endMs: number } | undefined
   #repeats = 0
-  /**
-   * The time at which the pool lost a server that it needs. Only the first loss after each call counts.
-   */
+  /** When the pool lost a server that it needs. Only the first loss after each call is recorded. */
   #lostAtMs: number | undefined
   #completeSinceMs: number | undefined
 
-  /** Records the desired replicas, and the number of servers that the pool has now. */
+  /** Records the desired number of replicas, and the number of servers that the pool currently has. */
   observe(desired: number, servers: number, nowMs: number): void {
     if (this.#completeSinceMs !== undefined && nowMs - this.#completeSinceMs >= STABLE_MS)
       if (this.#last?.isDone === true) this.#repeats = 0
@@ -57,14 +56,19 @@ export class CallSchedule {
     this.#lostAtMs = undefined
   }
 
+  /**
+   * Records the result of a call that asked for `desired` replicas. `isDone` is true if the call
+   * succeeded.
+   */
   ended(desired: number, isDone: boolean, nowMs: number): void {
     this.#repeats = this.#last?.desired === desired ? this.#repeats + 1 : 0
     this.#last = { desired, isDone, endMs: nowMs }
   }
 
   /**
-   * Forgets the last call if it has succeeded, so that a new call is due. Another balancer may have set
-   * a different number since. The pause after a failed call is kept.
+   * Forgets the last call if it succeeded, so that a new call becomes due. This is needed because
+   * another load balancer may have set a different number since then. The backoff after a failed call
+   * is kept.
    */
   forgetSuccess(): void {
     if (this.#last?.isDone === true) this.#last = undefined

@@ -24,7 +24,7 @@ const textOf = (name: string) =>
 const call = (command: string, signal = timeIsUp.signal) =>
   commandOrchestrator(`cd ${directory}; ${command}`, 'web', lock(), systemClock).scaleTo(3, signal)
 
-/** Starts a call that hangs in a child process. */
+/** Starts a scale command that hangs in a child process. */
 async function hang(signal?: AbortSignal) {
   const ended = call('echo waiting for the cloud; sleep 600 & echo $! >pid; wait', signal).catch(String)
   await until(() => textOf('pid').endsWith('\n'))

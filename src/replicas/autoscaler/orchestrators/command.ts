@@ -11,8 +11,8 @@ import type { Orchestrator } from './orchestrator.ts'
 
 /**
  * Returns an orchestrator that runs a command line with `sh`, as the agent's user.
- * @param lockPath a file that is locked while the command runs. So a new call waits if the command of a
- * killed agent still runs
+ * @param lockPath a file that is locked while the command runs, so that a new call waits for any
+ *   command that a killed agent left running
  */
 export function commandOrchestrator(
   command: string,
@@ -20,8 +20,9 @@ export function commandOrchestrator(
   lockPath: string,
   clock: Clock,
 ): Orchestrator {
-  // With --close, a program that the command leaves in the background does not keep the lock.
-  // Whoever can open the file can hold the lock, so only the agent's user may.
+  // `--close` prevents a program that the command leaves in the background from keeping the lock. The
+  // umask restricts the file to the agent's user, because anyone who can open the file can hold the
+  // lock.
   const lock = shellQuote(lockPath)
   const locked = `(umask 077 && : >>${lock}) && exec flock --close ${lock} /bin/sh -c ${shellQuote(command)}`
   return {
@@ -37,8 +38,8 @@ export function commandOrchestrator(
 }
 
 /**
- * Kills the command that an earlier agent has left running. The lock's holder is `flock`, which leads
- * the command's process group.
+ * Kills the command that a previous agent left running. The lock is held by `flock`, which is the
+ * leader of the command's process group.
  */
 function killHolders(lockPath: string): void {
   try {

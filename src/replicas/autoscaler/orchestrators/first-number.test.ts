@@ -1,7 +1,10 @@
 import { expect, test } from 'vitest'
 import { FirstNumber } from './first-number.ts'
 
-/** @returns the second in which the number is found, and the number */
+/**
+ * Simulates the start of a load balancer, and returns the second at which it finds its initial replica
+ * count, followed by that count.
+ */
 function start(saved: number | undefined, serversAt: (second: number) => number, agentStartMs = 0) {
   const first = new FirstNumber(saved, agentStartMs, 0)
   let second = 0

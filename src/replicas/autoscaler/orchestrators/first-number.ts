@@ -1,12 +1,14 @@
-/** The time that a restarted balancer needs to join the members that it already knows. */
+/** The time that a restarted load balancer needs to rejoin the members that it already knows. */
 const QUIET_MS = 3_000
-/** The time in which the servers find a new balancer. Each server tries at least every 30 s. */
+/**
+ * The time that servers need to discover a new load balancer. Each server tries at least every 30 s.
+ */
 const SEARCH_MS = 35_000
 
 /**
- * Finds out how many replicas a pool has when its balancer starts. The orchestrator is not called until
- * that number is known. An earlier call would ask for only `min` replicas, and so remove the servers
- * that the balancer has not seen yet. Pure.
+ * Determines how many replicas a pool has when its load balancer starts. The orchestrator isn't called
+ * until that number is known, because an earlier call would only ask for `min` replicas, and would
+ * remove the servers that the load balancer hasn't seen yet. This class is pure.
  */
 export class FirstNumber {
   readonly #endMsMax: number
@@ -14,8 +16,8 @@ export class FirstNumber {
   #endMs: number
 
   /**
-   * @param saved the desired replicas when the last agent ended.
-   * @param startMs the start of this agent
+   * @param saved the desired number of replicas when the previous agent exited
+   * @param startMs when this agent started
    */
   constructor(saved: number | undefined, startMs: number, nowMs: number) {
     this.#number = saved ?? 0
@@ -23,7 +25,7 @@ export class FirstNumber {
     this.#endMsMax = nowMs + SEARCH_MS
   }
 
-  /** The highest replica count that was found so far. */
+  /** The highest replica count observed so far. */
   get number(): number {
     return this.#number
   }
@@ -33,8 +35,8 @@ export class FirstNumber {
   }
 
   /**
-   * Sets the replica count that the orchestrator has reported. This shortens the wait: the balancer no
-   * longer needs to find the servers, only the other balancers.
+   * Sets the replica count that the orchestrator reported. This shortens the wait, because the load
+   * balancer then only needs to discover the other load balancers, and not the servers.
    */
   take(replicas: number, nowMs: number): void {
     this.#number = replicas

@@ -31,7 +31,7 @@ import { FirstNumber } from './first-number.ts'
 import type { Orchestrator } from './orchestrator.ts'
 import { PoolCalls } from './pool-calls.ts'
 
-/** The last number of replicas, by pool. */
+/** The last desired replica count of each pool. */
 const SavedNumbers = z.record(z.string(), z.int().min(0).max(REPLICAS_MAX))
 
 interface OrchestrationDeps {
@@ -42,14 +42,20 @@ interface OrchestrationDeps {
   readonly eventLog: Pick<EventLog, 'append'>
   readonly scaling: Pick<Scaling, 'demands' | 'onChange' | 'raiseTo'>
   readonly overrides: Pick<Overrides, 'get' | 'onChange'>
-  /** Returns the active settings of the balancer's pools. */
+  /** Returns the active settings of the load balancer's pools. */
   readonly pools: () => Readonly<Record<string, { readonly scale: PoolScale | null }>>
   readonly onSettings: (listener: () => void) => () => void
   readonly status: () => Pick<BalancerStatus, 'pools'>
   readonly orchestratorOf: (pool: string, command: string) => Orchestrator
-  /** Returns a pool's workload in its orchestrator. Undefined until the pool's provider runs. */
+  /**
+   * Returns the workload that backs a pool in its orchestrator. Returns undefined until the pool's
+   * provider is running.
+   */
   readonly workloadOf: (pool: string) => Workload | undefined
-  /** The file that keeps the numbers for the next agent. */
+  /**
+   * The file in which the desired replica counts are saved, so that they survive a restart of the
+   * agent.
+   */
   readonly path: string
 }
 
@@ -67,9 +73,9 @@ interface Pool {
 const PASS_MS = 500
 
 /**
- * Sends the desired replicas to the orchestrator of each pool that has `scale`. If there are several
- * balancers, only one of them makes the calls. Does nothing if no pool has `scale`. docs/decisions/0028
- * has the reasons.
+ * Sends the desired replica count to the orchestrator of each pool that has a `scale` setting. If there
+ * are several load balancers, only one of them makes the calls. Does nothing if no pool has `scale`.
+ * See docs/decisions/0028 for the reasoning.
  */
 export class Orchestration {
   readonly #deps: OrchestrationDeps
@@ -89,7 +95,7 @@ export class Orchestration {
     this.#timer = new TickTimer(deps.clock, () => this.#pass())
   }
 
-  /** Reads the saved numbers, and starts to follow the pools. Never throws. */
+  /** Reads the saved replica counts, and starts the control loop for the pools. Never throws. */
   static async start(deps: OrchestrationDeps, scope: Scope): Promise<Orchestration> {
     const orchestration = new Orchestration(deps)
     const saved = await orchestration.#file.read().catch((failure: unknown) => {
@@ -113,7 +119,10 @@ export class Orchestration {
     )
   }
 
-  /** Kills the running calls, and lets other balancers make the future calls. Can be called twice. */
+  /**
+   * Aborts the calls that are in progress, and leaves future calls to the other load balancers. Safe to
+   * call twice.
+   */
   async stop(): Promise<void> {
     this.#timer.stop()
     for (const call of this.#running.keys()) call.abort('killed because the agent is exiting')
@@ -183,7 +192,8 @@ export class Orchestration {
     const { replicas, autoscaler } = orchestrator.state
     pool.orchestratorReplicas = replicas
     if (before === undefined) first.take(replicas, nowMs)
-    // Replicas that somebody else has started stay for `down_after`, as those do that the traffic has needed.
+    // Keep replicas that someone else started for `down_after`, just like replicas that the traffic
+    // needed.
     const isForeign = before === undefined || (replicas > before && replicas > calls.desired)
     if ((isForeign || autoscaler !== undefined) && overrides.get(name) === undefined)
       scaling.raiseTo(name, replicas)
@@ -201,16 +211,19 @@ export class Orchestration {
       const all = statuses.find(found => found.name === name)?.servers ?? []
       if (!first.isFound(nowMs)) {
         const living = all.filter(server => isPresent(server) || server.state === 'entering')
-        // On a busy balancer, HAProxy gets its servers long after they were announced.
+        // Also count the announced servers, because on a busy load balancer they reach HAProxy long
+        // after they were announced.
         const announced = namedServers(others).filter(server => server.pool === name)
         first.observe(Math.max(living.length, announced.length), nowMs)
-        // A number from `muster scale` says nothing about the traffic.
+        // Skip this if the count was set with `muster scale`, because it then says nothing about the
+        // traffic.
         if (overrides.get(name) === undefined) scaling.raiseTo(name, first.number)
         continue
       }
       const own = scaling.demands().find(demand => demand.pool === name)?.wanted ?? first.number
       const wanted = Math.max(scale.min, own, ...others.map(member => wantedBy(member, name)))
-      // Any member can send any number, and a cloud bills by the machine. So nothing beats this balancer's `max`.
+      // Never exceed this load balancer's `max`, because any member can send any number, and cloud
+      // providers bill per machine.
       const desired = Math.min(overrides.get(name) ?? wanted, scale.max)
       numbers.set(name, desired)
       const view = { desired, servers: all.filter(isPresent).length, others: callersOf(others, name) }
@@ -243,7 +256,7 @@ export class Orchestration {
       orchestrator?.isHeld === true &&
       orchestrator.state?.replicas !== replicas
     )
-      return // nothing was set
+      return // the replica count wasn't changed, so there is nothing to log
     eventLog.append({
       kind: 'command',
       actor,
@@ -281,7 +294,10 @@ function wantedBy(member: SerfMember, pool: string): number {
   return balancerViewIn(member)?.wanted.get(pool) ?? 0
 }
 
-/** True if the server exists, even if it is drained. A call would not replace a drained server. */
+/**
+ * Returns true if the server is ready, or alive but drained. A drained server counts because calling
+ * the orchestrator wouldn't replace it.
+ */
 function isPresent({ state, liveness }: ServerStatus): boolean {
   return state === 'ready' || (state === 'drain' && liveness === 'alive')
 }

@@ -1,9 +1,9 @@
 /** An external system that runs the replicas of one pool. They join the pool like any other server. */
 export interface Orchestrator {
   /**
-   * Sets the total number of replicas, so a second call with the same number does no harm. It may return
-   * before the replicas serve. It must return soon after `signal` aborts.
-   * @throws an error whose message says what went wrong, in a few words for the operator
+   * Sets the total number of replicas, so repeating a call is harmless. It may return before the
+   * replicas are serving, and must return promptly once `signal` aborts.
+   * @throws an error whose message briefly tells the operator what went wrong
    */
   scaleTo(replicas: number, signal: AbortSignal): Promise<void>
 }

@@ -1,7 +1,10 @@
 import { expect, test } from 'vitest'
 import { PoolCalls } from './pool-calls.ts'
 
-/** Balancers that decide each second, and hear each other's tags a second late. A call takes `callSeconds`. */
+/**
+ * Simulates load balancers that decide once a second whether to call the orchestrator, and that see
+ * each other's tags one second late. Each call takes `callSeconds`.
+ */
 function site(names: string[], callSeconds = 0) {
   const balancers = new Map(names.map(name => [name, new PoolCalls('web', name)]))
   const running = new Map<string, { desired: number; untilSecond: number }>()
@@ -11,7 +14,10 @@ function site(names: string[], callSeconds = 0) {
     broken: [] as string[],
     second: 0,
     balancers,
-    /** @returns the calls, as `balancer second number` */
+    /**
+     * Simulates `seconds`, and returns each call as a string with the load balancer, the second and the
+     * replica count, such as `a 31s 5`.
+     */
     run(seconds: number): string[] {
       const calls: string[] = []
       for (const end = state.second + seconds; state.second < end; state.second++) {

@@ -2,39 +2,42 @@ import type { OrchestratorCaller } from '../../../cluster/tags/index.ts'
 import type { ScalingAlert } from '../sentences.ts'
 import { CallSchedule } from './call-schedule.ts'
 
-/** A balancer's view of one pool at one moment. */
+/** A load balancer's view of one pool at one moment. */
 export interface PoolView {
   /** How many replicas should run. */
   readonly desired: number
   /** The number of servers that the pool has now, including drained servers. */
   readonly servers: number
-  /** The other alive balancers that can call the pool's orchestrator. */
+  /** The other live load balancers that can call the pool's orchestrator. */
   readonly others: readonly OrchestratorCaller[]
   /**
    * The workload in Swarm, Nomad or Kubernetes, with its current replica count. Undefined if the pool
-   * has `scale.command`. While `isHeld` is true, no call may be made.
+   * has `scale.command`. Calls are suspended while `isHeld` is true.
    */
   readonly orchestrator?:
     | { readonly name: string; readonly replicas: number; readonly isHeld: boolean }
     | undefined
 }
 
-/** After this many failed calls in a row, it is the turn of another balancer. */
+/**
+ * After this many consecutive failed calls, another load balancer gets its turn to call the
+ * orchestrator.
+ */
 const FAILURES_PER_RANK = 2
 /**
- * The wait before the first call of a balancer that takes over. In this time the other balancers learn
- * of the new caller, and the new caller learns of their last call.
+ * How long a load balancer waits before its first call after taking over. This gives the other load
+ * balancers time to learn about the new caller, and the new caller time to learn about their last call.
  */
 const TAKEOVER_MS = 1_000
-/** The time after which missing servers raise an alert. Machines can take this long to start. */
+/** How long servers can be missing before an alert is raised. Machines can take this long to start. */
 const MISSING_MS_MAX = 300_000
 /**
- * The time after which the alert about a failed call expires. Without an expiry it could stay for ever,
- * because a balancer that no longer calls cannot see that its command works again.
+ * How long the alert about a failed call stays active. It needs to expire because a load balancer that
+ * no longer makes the calls would never notice that its command works again.
  */
 const OLD_FAILURE_MS = 3_600_000
 
-/** Decides whether this balancer calls the orchestrator of a pool now. Pure. */
+/** Decides whether this load balancer should call a pool's orchestrator now. This class is pure. */
 export class PoolCalls {
   readonly #pool: string
   readonly #self: string
@@ -53,26 +56,26 @@ export class PoolCalls {
     this.#self = self
   }
 
-  /** The state that this balancer announces to the other callers. */
+  /** The state that this load balancer announces to the other load balancers that can make calls. */
   get own(): OrchestratorCaller {
     const rank = Math.floor(this.#failures / FAILURES_PER_RANK)
-    // A single balancer need not gossip each call.
+    // Only announce a call in progress if there are other load balancers, to avoid needless gossip.
     return { name: this.#self, rank, isCalling: this.#isCalling && this.#view.others.length > 0 }
   }
 
-  /** True if it is this balancer's turn to call. */
+  /** True if it is this load balancer's turn to call the orchestrator. */
   get isCaller(): boolean {
     return this.#caller().name === this.#self
   }
 
-  /** The desired replicas at the last decision. */
+  /** The desired number of replicas at the time of the last decision. */
   get desired(): number {
     return this.#view.desired
   }
 
   /**
    * Decides whether to call the orchestrator with `view.desired` now.
-   * @returns true if the call must begin. Report its result with `ended`
+   * @returns true if the caller must start the call, and then report its result with `ended`
    */
   decide(view: PoolView, nowMs: number): boolean {
     this.#view = view
@@ -82,7 +85,8 @@ export class PoolCalls {
     if (this.#isCalling) return false
     const caller = this.#caller()
     if (caller.name !== this.#self || view.others.some(({ isCalling }) => isCalling)) {
-      // Old failures must not keep this balancer from its turn when the other one begins to fail.
+      // Cap the failure count while the current caller is healthy, so that old failures don't keep this
+      // load balancer from taking over if that caller starts to fail.
       if (caller.rank === 0) this.#failures = Math.min(this.#failures, FAILURES_PER_RANK)
       this.#callerSinceMs = undefined
       this.#schedule.forgetSuccess()
@@ -91,7 +95,8 @@ export class PoolCalls {
     this.#callerSinceMs ??= nowMs
     if (nowMs - this.#callerSinceMs < TAKEOVER_MS) return false
     if (view.orchestrator !== undefined) {
-      // An orchestrator replaces lost replicas itself. Only its number counts.
+      // An orchestrator replaces lost replicas by itself, so compare only its replica count, and ignore
+      // missing servers.
       if (view.orchestrator.replicas === view.desired) this.#lastFailure = undefined
       if (view.orchestrator.isHeld || view.orchestrator.replicas === view.desired) return false
       this.#schedule.forgetSuccess()
@@ -102,7 +107,10 @@ export class PoolCalls {
     return true
   }
 
-  /** Records the result of a call. @param problem undefined if the call has succeeded */
+  /**
+   * Records the result of a call.
+   * @param problem the error message, or undefined if the call succeeded
+   */
   ended(replicas: number, problem: string | undefined, nowMs: number): void {
     this.#isCalling = false
     this.#schedule.ended(replicas, problem === undefined, nowMs)
@@ -111,8 +119,8 @@ export class PoolCalls {
   }
 
   /**
-   * Forgets the earlier calls after the operator has changed the command, so that the new command is
-   * called at once.
+   * Forgets all earlier calls, so that a command that the operator has just changed is called without
+   * any backoff.
    */
   reset(): void {
     this.#failures = 0

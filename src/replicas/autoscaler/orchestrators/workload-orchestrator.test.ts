@@ -1,4 +1,7 @@
-/** The decisions about an orchestrator. test/slow has the real orchestrators. */
+/**
+ * Tests the decisions about when to scale through an orchestrator. The tests with real orchestrators
+ * are in `test/slow`.
+ */
 import { expect, test } from 'vitest'
 import { systemClock } from '../../../base/tools/index.ts'
 import type { WorkloadState } from '../../../balancer/providers/index.ts'

@@ -5,13 +5,14 @@ import type { Orchestrator } from './orchestrator.ts'
 
 const LOOK_MS = 2_000
 /**
- * The number of failed reads in a row that are tolerated without an alert. A single read can fail, for
- * example while the orchestrator elects a leader.
+ * The number of consecutive failed reads that are tolerated without an alert. A single read can fail,
+ * for example while the orchestrator elects a leader.
  */
 const QUIET_FAILURES = 1
 /**
- * If somebody changes the replica count within this time after a call, the change counts as a revert.
- * Argo CD and Flux revert this fast. A later change comes from a deploy or an operator.
+ * If someone changes the replica count within this time after a call, the change counts as a revert.
+ * Argo CD and Flux revert changes this quickly, whereas a later change comes from a deploy or an
+ * operator.
  */
 const REVERT_MS = 180_000
 const REVERTS_MAX = 3
@@ -19,7 +20,8 @@ const COOLDOWN_MS = 600_000
 
 /**
  * Sets the replica count of one pool in Swarm, Nomad or Kubernetes. It pauses while another autoscaler
- * controls the count, while a deployment runs, and after somebody has reverted three calls in a row.
+ * controls the count, while a deployment is in progress, and after three consecutive calls were
+ * reverted.
  */
 export class WorkloadOrchestrator implements Orchestrator {
   readonly workload: Workload
@@ -29,11 +31,11 @@ export class WorkloadOrchestrator implements Orchestrator {
   #state: WorkloadState | undefined
   #failures = 0
   #problem = ''
-  /** The time at which the orchestrator's replicas are read next. It is infinite during a read. */
+  /** When to read the workload's state next. Infinite while a read is in progress. */
   #lookAtMs = 0
   /**
-   * Counts the calls that have ended. A read that has begun before a call ended may return the old
-   * number.
+   * The number of completed calls. It is used to discard a read that overlapped with a call, because
+   * such a read may return the old replica count.
    */
   #calls = 0
   #lastSet: { readonly replicas: number; readonly atMs: number; readonly wasRaise: boolean } | undefined
@@ -46,12 +48,15 @@ export class WorkloadOrchestrator implements Orchestrator {
     this.#clock = clock
   }
 
-  /** The workload's state at the last read. Undefined while the orchestrator does not answer. */
+  /** The workload's state at the last read. Undefined while the orchestrator isn't responding. */
   get state(): WorkloadState | undefined {
     return this.#state
   }
 
-  /** True if no call may be made now. */
+  /**
+   * True while calls are suspended because of another autoscaler, a deployment, or the cooldown after
+   * repeated reverts.
+   */
   get isHeld(): boolean {
     const { autoscaler, deployment } = this.#state ?? {}
     return (autoscaler ?? deployment) !== undefined || this.#clock.nowMs() < this.#cooldownUntilMs
@@ -67,25 +72,31 @@ export class WorkloadOrchestrator implements Orchestrator {
   }
 
   async scaleTo(replicas: number, signal: AbortSignal): Promise<void> {
-    // A deployment may have begun since the last look.
+    // Read the state again, because a deployment may have started since the last read.
     const state = await this.workload.observe(signal)
     this.#take(state)
     if (this.isHeld) return
-    if (this.#lastSet !== undefined) this.#reverts = 0 // the last call has held
+    if (this.#lastSet !== undefined) this.#reverts = 0 // the previous call wasn't reverted
     if (state.replicas !== replicas) await this.workload.scaleTo(replicas, signal)
-    // Nomad refuses a number if a deployment has just begun.
+    // Check that the count was applied, because Nomad rejects it if a deployment has just started.
     this.#state = await this.workload.observe(signal).catch(() => ({ ...state, replicas }))
     this.#calls++
     if (this.#state.replicas !== replicas) return
     this.#lastSet = { replicas, atMs: this.#clock.nowMs(), wasRaise: replicas > state.replicas }
   }
 
-  /** Notes that another balancer makes the calls now, so that its changes do not count as reverts. */
+  /**
+   * Records that another load balancer now makes the calls, so that its changes aren't counted as
+   * reverts.
+   */
   yieldTurn(): void {
     this.#lastSet = undefined
   }
 
-  /** @param wanted the desired replicas */
+  /**
+   * Returns an alert if the orchestrator is failing, or if scaling is suspended.
+   * @param wanted the desired number of replicas
+   */
   alert(wanted: number): ScalingAlert | undefined {
     const pool = this.#pool
     if (this.#failures > QUIET_FAILURES)

@@ -1,4 +1,7 @@
-/** Runs the tasks of all applications, one at a time, and tells the cluster how old each copy is. */
+/**
+ * Runs the backup tasks of all applications, one at a time, and publishes the age of each backup copy
+ * to the cluster.
+ */
 import { timingSafeEqual } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
@@ -48,7 +51,10 @@ interface BackupsDeps extends Omit<TaskDeps, 'ip' | 'nodeAt' | 'place'> {
   readonly applications: Pick<Applications, 'reports' | 'reportOf'>
 }
 
-/** One application, as its files were when they last changed. */
+/**
+ * The backup state of one application. It is rebuilt whenever the application's release or backup
+ * settings change.
+ */
 interface Entry extends Pick<Release, 'hosts' | 'volumes'> {
   readonly stamp: string
   readonly place: DataPlace
@@ -56,9 +62,9 @@ interface Entry extends Pick<Release, 'hosts' | 'volumes'> {
   readonly watch: DataWatch
   readonly settings: BackupSettings | undefined
   readonly tasks: readonly Task[]
-  /** The time from which its tasks could run. */
+  /** The wall clock time since which the application's tasks have been able to run. */
   readonly sinceMs: number
-  /** The names of the tasks that the operator has asked for. */
+  /** The names of the tasks that the operator has requested. */
   readonly wanted: Set<string>
 }
 
@@ -70,27 +76,45 @@ interface Running {
   readonly ended: Promise<void>
 }
 
-/** After this time, a task no longer holds up those of other applications. A hacked one can draw it out for hours. */
+/**
+ * How long a running task can block the tasks of other applications. The limit is needed because a
+ * compromised application could drag its task out for hours.
+ */
 const TURN_MS = 300_000
 const PASS_MS = 1_000
-/** After a boot, the services need the CPU first. */
+/** The delay before the first scheduled task, because the services need the CPU after a boot. */
 const START_MS = 60_000
-/** A new snapshot is passed on at once, but no member can cause that more often than this. */
+/**
+ * A new snapshot is copied onward immediately, but at most once in this interval, so that another
+ * member can't trigger copies any faster.
+ */
 const PASS_ON_MS = 10_000
 const LATE_AFTER_START_MS = 600_000
 
 export class Backups {
   readonly #deps: BackupsDeps
   readonly #entries = new Map<string, Entry>()
-  /** Maps `APPLICATION/IP/KIND` to the time of the last copy of each volume on that host. Any member can forge it. */
+  /**
+   * Maps `APPLICATION/IP/KIND` to the time of the last copy of each volume on that host. Don't trust
+   * these times, because any member can forge them.
+   */
   readonly #times: Table<Record<string, number>>
   readonly #startedAtMs: number
-  /** These wait for the next pass, because a restore has their lock. */
+  /**
+   * The applications that have to wait for the next pass, because a restore holds their repository's
+   * lock.
+   */
   readonly #locked = new Set<Entry>()
   readonly #running = new Map<Repository, Running>()
-  /** The application whose `DataWatch` is looking now. They take turns. */
+  /**
+   * The application whose volumes `DataWatch` is currently inspecting. Only one application is
+   * inspected at a time.
+   */
   #watching: string | undefined
-  /** Requests share a listing of the bucket, so that no member can start many. */
+  /**
+   * The bucket listings that are in progress, by application. Concurrent requests share one listing, so
+   * that a member can't start many at once.
+   */
   readonly #listings = new Map<string, Promise<Snapshot[]>>()
   #isStopped = false
 
@@ -108,7 +132,11 @@ export class Backups {
     await Promise.all([...this.#running.values()].map(({ ended }) => ended))
   }
 
-  /** Makes tasks due now. @throws NotFoundError */
+  /**
+   * Requests an immediate backup of an application. With `isPull`, requests a pull of the other host's
+   * snapshots instead.
+   * @throws NotFoundError if the application was never deployed on this host
+   */
   request(application: string, isPull = false): void {
     const { tasks, wanted, watch } = this.#entryOf(application)
     if (!isPull) watch.request()
@@ -117,7 +145,10 @@ export class Backups {
     this.#pass()
   }
 
-  /** @throws NotFoundError */
+  /**
+   * Returns an application's snapshots, backup problems and warnings on this host.
+   * @throws NotFoundError if the application was never deployed on this host
+   */
   reportOf(application: string) {
     const entry = this.#entryOf(application)
     const { repository, place, watch, wanted } = entry
@@ -140,7 +171,12 @@ export class Backups {
     }
   }
 
-  /** Lists the snapshots in `backup.repository`, if this host has its credentials. @throws NotFoundError, ProgramError */
+  /**
+   * Lists the snapshots in `backup.repository`. Returns an empty list if this host doesn't have the
+   * repository's credentials.
+   * @throws NotFoundError if the application was never deployed on this host
+   * @throws ProgramError if restic fails
+   */
   async listOffsite(application: string): Promise<Snapshot[]> {
     const { settings, repository } = this.#entryOf(application)
     if (settings?.offsite === undefined) return []
@@ -153,7 +189,11 @@ export class Backups {
     return repository.withPins(await listing)
   }
 
-  /** @throws NotFoundError */
+  /**
+   * Lists an application's hosts, and says whether it has any volumes. A host's `node` is undefined
+   * unless the host is alive.
+   * @throws NotFoundError if the application was never deployed on this host
+   */
   hostsOf(application: string) {
     const { name, ip: own } = this.#deps.serf.local()
     const { hosts = { [name]: own }, volumes = [] } = this.#entryOf(application)
@@ -163,7 +203,12 @@ export class Backups {
     }
   }
 
-  /** @throws NotFoundError, RefusedError */
+  /**
+   * Reads part of a file in the application's restic repository, for a backup host that is pulling
+   * snapshots.
+   * @throws NotFoundError if the application was never deployed on this host
+   * @throws RefusedError if the token doesn't match the backup password
+   */
   readPiece({ application, token, ...piece }: RequestOf<'GET /internal/backup-file'>) {
     const { repository, settings } = this.#entryOf(application)
     if (!settings || !timingSafeEqual(Buffer.from(token), Buffer.from(tokenFor(settings.password))))
@@ -255,7 +300,8 @@ export class Backups {
     const { applications, clock, log } = this.#deps
     this.#refresh()
     this.#watchNext()
-    // A deploy may run a migration, or stop the database.
+    // Don't take snapshots during a deploy, because the deploy may run a migration or stop the
+    // database.
     const mayRun = (entry: Entry, { kind }: Task) =>
       !entry.repository.isWaitedFor &&
       (kind !== 'snapshot' ||
@@ -405,7 +451,8 @@ export class Backups {
     const { hosts, volumes } = release ?? {}
     const wanted = before?.wanted ?? new Set()
     for (const task of wanted) if (tasks.every(each => each.name !== task)) wanted.delete(task)
-    // The shared state has room for few entries.
+    // Delete the entries of hosts that no longer have a volume, because the shared state only has room
+    // for a limited number of entries.
     for (const { ip } of before?.volumes ?? [])
       if (!volumes?.some(volume => volume.ip === ip))
         for (const row of this.#times.entries())

@@ -1,4 +1,7 @@
-/** Looks for the dangers to one application's data that no backup task sees, while there is still time to act. */
+/**
+ * Checks an application's data for problems that the backup tasks can't detect, such as a lost volume
+ * or data outside the volumes, so that the operator can act in time.
+ */
 import { statfsSync } from 'node:fs'
 import { type Clock, shorten, sumOf } from '../../../base/tools/index.ts'
 import { shortNameOf } from '../../../cluster/tags/tags.ts'
@@ -16,17 +19,29 @@ import { latestOf } from '../rules.ts'
 import type { BackupAlert } from '../sentences.ts'
 import type { Repository } from './repository.ts'
 
-/** The pause between two looks at the volumes. */
+/** The interval between two inspections of the volumes. */
 const LOOK_MS = 30_000
-/** The pause before the first look after a deploy, and between two looks while a service can't start. */
+/**
+ * The delay before the first inspection after a deploy. It is also the interval between inspections
+ * while a service can't start.
+ */
 const URGENT_LOOK_MS = 3_000
-/** A look includes a search for data outside the volumes, unless searching would then take more than this share of the time. */
+/**
+ * The largest fraction of the time to spend on searching for data outside the volumes. After a slow
+ * search, the following inspections skip the search to stay within this limit.
+ */
 const SEARCH_SHARE = 1 / 100
 const PATHS_MAX = 5
-/** Snapshots below this share of the disk aren't to blame if it is full. */
+/**
+ * Snapshots that use less than this fraction of the disk don't raise an alert, even if the disk is
+ * full.
+ */
 const LARGE_SHARE = 1 / 20
 
-/** A watch lasts for one deploy, so its alerts end with the next one. */
+/**
+ * Inspects an application's volumes at regular intervals, and keeps the resulting alerts. Each deploy
+ * creates a new `DataWatch`, which clears the alerts.
+ */
 export class DataWatch {
   readonly #place: DataPlace
   readonly #repository: Repository
@@ -59,24 +74,35 @@ export class DataWatch {
     return [...this.#aboutVolumes, ...this.#aboutWrittenFiles]
   }
 
-  /** Says whether there is data outside the volumes. `none` needs a complete search that began after the last `request`. */
+  /**
+   * Returns whether the application has data outside its volumes. The result is only `none` after a
+   * complete search that began after the last call to `request`.
+   */
   dataOutside(): 'none' | 'found' | 'unknown' {
     if (this.#aboutWrittenFiles.length > 0) return 'found'
     return this.#isSearchComplete ? 'none' : 'unknown'
   }
 
-  /** @param cannotStart true if a service can't start. A lost volume may be the cause, so the next look comes sooner */
+  /**
+   * Returns true if it is time to call `look` again.
+   * @param cannotStart True if a service can't start. The inspection is then due sooner, because a lost
+   *   volume may be the cause.
+   */
   isDue(nowMs: number, cannotStart = false): boolean {
     return nowMs >= this.#lookAtMs - (cannotStart ? LOOK_MS - URGENT_LOOK_MS : 0)
   }
 
-  /** Makes the next `look` due now, including its search. */
+  /** Makes the next inspection due immediately, including the search for data outside the volumes. */
   request(): void {
     this.#lookAtMs = this.#searchAtMs = 0
     this.#isSearchComplete = false
   }
 
-  /** @throws the system's errors */
+  /**
+   * Inspects the volumes and updates the alerts. If a search is due, also searches for data outside the
+   * volumes and deletes expired directory snapshots.
+   * @throws File system errors.
+   */
   async look(): Promise<void> {
     const nowMs = this.#clock.nowMs()
     const searches = nowMs >= this.#searchAtMs
@@ -91,7 +117,8 @@ export class DataWatch {
       ...(await this.#findUndeclaredData()),
     ]
     const pauseMs = Math.min((this.#clock.nowMs() - nowMs) / SEARCH_SHARE, this.#intervalMs - LOOK_MS)
-    // A request that arrived during the search has set the time to zero, and must not be postponed.
+    // If `request` was called during the search, it set `#searchAtMs` to zero. Don't postpone the
+    // search that it asked for.
     if (this.#searchAtMs > 0) {
       this.#searchAtMs = Math.max(this.#searchAtMs, nowMs + pauseMs)
       this.#isSearchComplete = written.every(({ problem }) => problem === undefined)
@@ -99,7 +126,10 @@ export class DataWatch {
     await this.#place.volumes.snapshots.deleteExpired(this.#clock.wallMs())
   }
 
-  /** Every process can write to `DATA_DIR`, but it is only backed up on the host of a service with `data`. */
+  /**
+   * Returns an alert if `DATA_DIR` contains files that aren't backed up. Every process can write to
+   * that directory, but it is only backed up on a host that runs a service with the `data` setting.
+   */
   async #findUndeclaredData(): Promise<BackupAlert[]> {
     const { application, stateDir, volumes } = this.#place
     const generation = readVolumes(stateDir, application).volumes.find(
@@ -112,6 +142,7 @@ export class DataWatch {
     return hasData ? [{ code: 'data-outside-volume', application, service, paths: undefined }] : []
   }
 
+  /** Returns an alert for each lost volume on this host, and pins that volume's latest snapshot. */
   async #findLostVolumes(): Promise<BackupAlert[]> {
     const { application, volumes } = this.#place
     const own = this.#release?.origin
@@ -119,7 +150,7 @@ export class DataWatch {
       : []
     const alerts: BackupAlert[] = []
     for (const volume of own) {
-      // If Docker doesn't answer, another alert says so.
+      // Ignore errors, because a separate alert reports that Docker doesn't respond.
       const state = await volumes.inspect(volume.name).catch(() => undefined)
       if (!state?.isLost) continue
       alerts.push({ code: 'volume-lost', application, volume: volume.name })
@@ -142,7 +173,11 @@ export class DataWatch {
       : []
   }
 
-  /** A search that fails raises no alert, but `muster backup` fails, and the next deploy stops and explains it. */
+  /**
+   * Returns an alert for the files that a replica wrote outside its volumes, if there are any. A failed
+   * search raises no alert. Instead, `muster backup` fails, and the next deploy stops and explains the
+   * problem.
+   */
   #alertFor({ replica, paths }: WrittenFiles): BackupAlert[] {
     const { origin, settings } = this.#release ?? {}
     const services = origin?.services.map(({ written }) => written) ?? []

@@ -1,4 +1,7 @@
-/** Keeps this host's snapshots in `backup.repository`. Others can change that place, so each run looks at what it really has. */
+/**
+ * Copies this host's snapshots to the off-site repository (`backup.repository`). Others can modify that
+ * repository, so every operation first lists the snapshots that it actually contains.
+ */
 import { createHash } from 'node:crypto'
 import { type Clock, type Log, messageOf } from '../../../base/tools/index.ts'
 import { byNewest, idOf } from '../listing.ts'
@@ -13,10 +16,16 @@ interface OffsiteDeps {
   readonly ip: string
 }
 
-/** One command line has room for this many IDs. */
+/**
+ * The maximum number of snapshot IDs to pass to one `restic forget`, so that they fit on the command
+ * line.
+ */
 const FORGET_MAX = 2_000
 
-/** All methods need the repository's lock, and throw ProgramError. */
+/**
+ * The off-site repository of one application. The caller must hold the local repository's lock. All
+ * methods throw `ProgramError` if restic fails.
+ */
 export class Offsite {
   readonly #repository: Repository
   readonly #location: Location
@@ -37,7 +46,7 @@ export class Offsite {
 
   async thinAndCheck(signal: AbortSignal): Promise<void> {
     const expired = expiredBy(USUAL, await this.#list(signal)).slice(0, FORGET_MAX)
-    // A bucket in which the hosts can only add is the safest kind, so a failure to delete is not an error.
+    // Only warn if deleting fails, because the bucket may be append-only, which is the safest setup.
     if (expired.length > 0)
       await this.#run(['forget', '--prune', ...expired.map(({ id }) => id)], signal).catch(failure =>
         this.#deps.log.warn(
@@ -48,7 +57,10 @@ export class Offsite {
     await this.#run(['check'], signal)
   }
 
-  /** Lists this host's snapshots there, and records in the catalog if any are missing that retention would have kept. */
+  /**
+   * Lists this host's snapshots in the off-site repository. If a snapshot has disappeared although the
+   * retention policy would have kept it, records that in the catalog.
+   */
   async #list(signal: AbortSignal): Promise<Snapshot[]> {
     const { application, catalog } = this.#repository
     const all = await listSnapshots(this.#location, application, signal)

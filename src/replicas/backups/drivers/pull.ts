@@ -1,6 +1,8 @@
 /**
- * Copies a snapshot from another host's repository, with `restic copy`. That checks each hash, and writes files of its
- * own. It reads from a server on loopback, which speaks the reading part of restic's REST protocol, and asks the other agent.
+ * Copies a snapshot from another host's repository with `restic copy`, which verifies every hash and
+ * writes new files instead of mirroring the source's. restic reads from a loopback server that
+ * implements the read-only part of restic's REST protocol by forwarding each request to the other
+ * agent.
  */
 import { createHmac, randomUUID } from 'node:crypto'
 import { once } from 'node:events'
@@ -17,18 +19,31 @@ interface Piece {
   readonly offset: number
   readonly length: number
 }
-/** `size` is that of the whole file. */
+/**
+ * Reads part of a file in the other host's repository. The returned `size` is the size of the whole
+ * file, in bytes.
+ */
 type Read = (piece: Piece) => Promise<{ size: number; base64: string }>
 
-/** More than the backlog holds, so that restic's request is read before a flood can displace its connection. */
+/**
+ * The limit on unauthenticated connections. It is larger than the listen backlog, so that restic's
+ * request is read before a flood of connections can evict restic's connection.
+ */
 const STRANGERS_MAX = 256
 
-/** Shows that a host has the password, and does not give it away. */
+/**
+ * Derives a token that proves that a host knows the repository's password, without revealing the
+ * password.
+ */
 export function tokenFor(password: string): string {
   return createHmac('sha256', password).update('pull').digest('hex')
 }
 
-/** The route has checked the path. @throws the system's error */
+/**
+ * Reads part of a file in the repository, or part of a JSON directory listing if `path` ends with a
+ * slash. The API route must already have validated `path`.
+ * @throws File system errors.
+ */
 export async function readPiece(
   { paths }: Repository,
   { path, offset, length }: Piece,
@@ -46,7 +61,10 @@ export async function readPiece(
   return { size: (await file.stat()).size, base64: buffer.toString('base64', 0, bytesRead) }
 }
 
-/** @throws the first error of `read`, or ProgramError */
+/**
+ * Copies snapshot `id` from another host into `repository`, using `read` to fetch the remote files.
+ * @throws The first error that `read` throws, or `ProgramError` if restic fails.
+ */
 export async function pullSnapshot(
   repository: Repository,
   id: string,
@@ -63,7 +81,8 @@ export async function pullSnapshot(
       failed.abort(failure),
     )
   })
-  // Any local process can connect. So a new connection displaces the oldest one that hasn't shown the secret yet.
+  // Any local process can connect. When the limit is reached, a new connection therefore evicts the
+  // oldest connection that hasn't sent the secret yet.
   server.on('connection', socket => {
     strangers.add(socket.on('close', () => strangers.delete(socket)))
     const [oldest = socket] = strangers

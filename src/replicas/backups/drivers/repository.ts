@@ -1,4 +1,7 @@
-/** The repository of one application on this host, with its settings and its catalog. Only the agent adds snapshots, and writes the catalog. */
+/**
+ * An application's restic repository on this host, together with its settings and its catalog. Only the
+ * agent adds snapshots and writes the catalog.
+ */
 import {
   existsSync,
   mkdirSync,
@@ -30,7 +33,9 @@ export class Repository {
   readonly application: string
   readonly paths: ReturnType<typeof backupPathsOf>
   readonly catalog: Catalog
-  /** False if the catalog's file was lost, until restic has listed the snapshots. */
+  /**
+   * False if the catalog file is missing or damaged and restic hasn't listed the snapshots again yet.
+   */
   #isListed: boolean
 
   constructor(stateDir: string, application: string) {
@@ -42,7 +47,7 @@ export class Repository {
     this.noticeDeletion()
   }
 
-  /** Undefined until a deploy has written it. */
+  /** The repository's password, or undefined if no deploy has written it yet. */
   get password(): string | undefined {
     return existsSync(this.paths.password) ? readFileSync(this.paths.password, 'utf8') : undefined
   }
@@ -51,7 +56,10 @@ export class Repository {
     return { repository: this.paths.repository, password: this.password ?? '', env: {} }
   }
 
-  /** Undefined if the file is missing or damaged. The next deploy writes it. */
+  /**
+   * Reads the backup settings. Returns undefined if the file is missing or damaged, in which case the
+   * next deploy rewrites it.
+   */
   readSettings(): BackupSettings | undefined {
     return readJson(this.paths.settings, BackupSettings)
   }
@@ -62,12 +70,19 @@ export class Repository {
     await writeFileAtomic(this.paths.settings, JSON.stringify(settings))
   }
 
-  /** The agent holds this lock for each task, and a restore from its start to its end. Undefined if it is taken. */
+  /**
+   * Tries to lock the repository, and returns undefined if it is already locked. The agent holds the
+   * lock during each backup task, and a restore holds it from start to finish.
+   */
   lock(): Promise<FileLock | undefined> {
     return lockFile(this.paths.lock)
   }
 
-  /** Makes the agent end its task, which a hacked application can draw out. Undefined if the signal aborts. */
+  /**
+   * Waits for the repository's lock, and signals the agent to cancel its current task, because a
+   * compromised application could make that task run indefinitely. Returns undefined if `signal`
+   * aborts.
+   */
   takeLock(signal: AbortSignal): Promise<FileLock | undefined> {
     const attempt = () => {
       writeFileSync(this.paths.waiting, '')
@@ -76,11 +91,12 @@ export class Repository {
     return poll(attempt, { pauseMs: 300, signal })
   }
 
+  /** True if another process is waiting for the lock in `takeLock`. */
   get isWaitedFor(): boolean {
     return Math.abs(Date.now() - changedMsOf(this.paths.waiting)) < WAITING_MS
   }
 
-  /** Drops the snapshots that the operator has deleted from the catalog. */
+  /** Removes snapshots from the catalog if the operator has deleted them from the repository. */
   noticeDeletion(): void {
     if (this.catalog.snapshots.length === 0) return
     if (!existsSync(this.paths.repository)) Object.assign(this.catalog, { runs: {}, bytes: 0 })
@@ -88,20 +104,28 @@ export class Repository {
     this.catalog.snapshots = this.catalog.snapshots.filter(({ id }) => ids.has(id))
   }
 
-  /** Keeps a snapshot, and its copy in `backup.repository`, until the operator deletes it. @param id see `idOf` */
+  /**
+   * Pins a snapshot, so that it and its copy in `backup.repository` are kept until the operator deletes
+   * them.
+   * @param id The snapshot's original ID, as returned by `idOf`.
+   */
   async pin(id: string): Promise<void> {
     if (existsSync(`${this.paths.pinned}/${id}`)) return
     mkdirSync(this.paths.pinned, { recursive: true, mode: 0o700 })
     await writeFileAtomic(`${this.paths.pinned}/${id}`, '')
   }
 
-  /** Sets `isPinned` of some snapshots. */
+  /** Returns copies of the snapshots with `isPinned` set according to the pins on this host. */
   withPins(snapshots: readonly Snapshot[]): Snapshot[] {
     const pinned = new Set(namesIn(this.paths.pinned))
     return snapshots.map(each => ({ ...each, isPinned: pinned.has(idOf(each)) || undefined }))
   }
 
-  /** Lists all snapshots on this host: those in the catalog, and those that are directories. @param ip this host's address */
+  /**
+   * Lists all snapshots on this host: the restic snapshots in the catalog, and the snapshots that are
+   * stored as directories.
+   * @param ip This host's address.
+   */
   listAll(volumes: Volumes, ip: string): Snapshot[] {
     const directories = volumes.snapshots.list().map((directory): Snapshot => {
       const { removal: _, ...each } = directory
@@ -111,20 +135,30 @@ export class Repository {
     return [...this.withPins(this.catalog.snapshots), ...directories]
   }
 
-  /** Unpins a snapshot, and deletes it from this host. The next prune frees its space. Needs the lock. @param id see `idOf` */
+  /**
+   * Unpins a snapshot and deletes it from this host. The next prune frees its space. The caller must
+   * hold the lock.
+   * @param id The snapshot's original ID, as returned by `idOf`.
+   */
   delete(id: string): void {
     for (const snapshot of this.catalog.snapshots.filter(each => idOf(each) === id))
       rmSync(`${this.paths.repository}/snapshots/${snapshot.id}`, { force: true })
     rmSync(`${this.paths.pinned}/${id}`, { force: true })
   }
 
-  /** Returns a directory whose contents the next task deletes. */
+  /**
+   * Creates a directory for temporary files, and returns its path. The next task deletes the contents.
+   */
   makeWorkDirectory(): string {
     mkdirSync(this.paths.work, { recursive: true, mode: 0o700 })
     return this.paths.work
   }
 
-  /** Returns the snapshots, also if the catalog is lost. @throws ProgramError */
+  /**
+   * Returns the snapshots in the catalog. If the catalog file was lost, first rebuilds the list with
+   * restic.
+   * @throws `ProgramError` if restic fails.
+   */
   async list(signal: AbortSignal): Promise<Snapshot[]> {
     if (!this.#isListed && this.#ids().length > 0)
       this.catalog.snapshots = await listSnapshots(this.location, this.application, signal)
@@ -132,7 +166,10 @@ export class Repository {
     return this.catalog.snapshots
   }
 
-  /** Deletes all that a failed or interrupted task has left, except for its data, which `forget` deletes. Needs the lock. */
+  /**
+   * Deletes the uncataloged snapshots, stale locks and temporary files that a failed or interrupted
+   * task left behind. Their data stays until `forget` prunes it. The caller must hold the lock.
+   */
   async cleanUp(): Promise<void> {
     const { repository, work } = this.paths
     const ids = this.#ids()
@@ -152,14 +189,20 @@ export class Repository {
     renameSync(unfinished, this.paths.repository)
   }
 
-  /** Runs a command that starts restic on this repository. @throws ProgramError */
+  /**
+   * Runs a restic command on this repository, creating the repository first if necessary.
+   * @throws `ProgramError` if the command fails.
+   */
   async run(command: readonly string[], options: RunOptions): Promise<void> {
     await this.create(options.signal)
     const env = { ...options.env, TMPDIR: this.makeWorkDirectory() }
     await runOn(this.location, command, { ...options, env })
   }
 
-  /** Notes the one snapshot that `make` adds. If that fails, `cleanUp` deletes it. */
+  /**
+   * Calls `make`, which must create exactly one snapshot, and adds that snapshot to the catalog. If
+   * `make` fails, the next `cleanUp` deletes any snapshot that it created.
+   */
   async add(snapshot: Omit<Snapshot, 'id'>, make: () => Promise<void>): Promise<void> {
     const before = this.#ids()
     await make()
@@ -168,7 +211,11 @@ export class Repository {
     this.catalog.snapshots.unshift({ ...snapshot, id })
   }
 
-  /** Deletes snapshots, and all data that none needs. Needs the lock. @param spareBytes the room for a repack */
+  /**
+   * Deletes the given snapshots, and prunes the data that no remaining snapshot uses. The caller must
+   * hold the lock.
+   * @param spareBytes The disk space that restic may use for repacking.
+   */
   async forget(snapshots: readonly Snapshot[], spareBytes: number, signal: AbortSignal): Promise<void> {
     this.catalog.snapshots = this.catalog.snapshots.filter(each =>
       snapshots.every(({ id }) => id !== each.id),
@@ -195,7 +242,7 @@ export class Repository {
   }
 }
 
-/** Returns 0 if the file is missing, or cannot be reached. */
+/** Returns a file's modification time, or 0 if the file is missing or inaccessible. */
 export function changedMsOf(path: string): number {
   return (existsSync(path) && statSync(path, { throwIfNoEntry: false })?.mtimeMs) || 0
 }

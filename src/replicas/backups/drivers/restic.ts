@@ -1,4 +1,7 @@
-/** Runs stock restic, from version 0.14. Passwords and keys are variables, because each user can read a command line. */
+/**
+ * Runs an unmodified restic, version 0.14 or later. Passwords and keys are passed in environment
+ * variables, because any user on the host can read a command line.
+ */
 import * as z from 'zod'
 import {
   hideValues,
@@ -24,7 +27,10 @@ export const IN_BACKGROUND = [
   '--classdata',
   '7',
 ]
-/** Gives a script its own mounts. All its processes end with it. */
+/**
+ * A command prefix that runs a script in separate mount and PID namespaces, so that all of the script's
+ * processes are killed when it exits.
+ */
 export const UNSHARED = ['unshare', '--mount', '--pid', '--fork', '--kill-child']
 
 const OFFSITE_MS_MAX = 60_000
@@ -37,9 +43,10 @@ const Listed = z.array(
   }),
 )
 /**
- * Runs restic, or a command that starts it. It ends with this process.
- * @returns its output
- * @throws ProgramError without secrets, or the reason of the signal
+ * Runs restic, or a command that starts restic, on the repository at `location`. The command is killed
+ * if this process exits.
+ * @returns The command's output.
+ * @throws `ProgramError` with secrets redacted, or the signal's abort reason.
  */
 export async function runOn(
   location: Location,
@@ -58,9 +65,10 @@ export async function runOn(
 }
 
 /**
- * Runs restic on an application's files, confined with them and with a repository on this host.
- * @param confinement.temporary the directory that it sees as `/tmp`
- * @throws ProgramError without secrets, or the reason of the signal
+ * Runs restic on an application's files. restic is confined, so that it can only access those files and
+ * a repository on this host.
+ * @param confinement.temporary The directory that restic sees as `/tmp`.
+ * @throws `ProgramError` with secrets redacted, or the signal's abort reason.
  */
 export async function runConfinedOn(
   location: Location,
@@ -76,7 +84,10 @@ export async function runConfinedOn(
   }).catch(failure => rethrowBriefly(failure, location))
 }
 
-/** Runs a command that locks a repository. If that fails because of a lock, it removes the stale ones, and tries again. */
+/**
+ * Calls `attempt`, which runs a restic command that locks the repository. If the command fails because
+ * the repository is already locked, removes stale locks and retries once.
+ */
 export async function withoutStaleLocks<T>(
   location: Location,
   signal: AbortSignal,
@@ -89,20 +100,26 @@ export async function withoutStaleLocks<T>(
   })
 }
 
-/** Returns the options that describe a snapshot, so that a repository needs no other file. */
+/**
+ * Returns the `restic backup` options that store a snapshot's metadata in the snapshot itself, so that
+ * the repository is self-contained.
+ */
 export function optionsFor(
   application: string,
   { volume, ip, generation, sequence, method, bytes, atMs }: Omit<Snapshot, 'id'>,
 ): string[] {
   const tags = Object.entries({ application, volume, ip, generation, sequence, method, bytes })
   return [
-    `--host=${application}/${volume}@${ip}`, // restic finds the parent snapshot by it
+    `--host=${application}/${volume}@${ip}`, // restic uses the host name to find the parent snapshot.
     `--time=${new Date(atMs).toISOString().slice(0, 19).replace('T', ' ')}`,
     ...tags.map(([key, value]) => `--tag=${key}=${encodeURIComponent(value)}`),
   ]
 }
 
-/** Lists the snapshots that Muster has made of an application, the newest first. @throws ProgramError */
+/**
+ * Lists the snapshots that Muster made of an application, newest first.
+ * @throws `ProgramError` if restic fails.
+ */
 export async function listSnapshots(
   location: Location,
   application: string,
@@ -135,7 +152,11 @@ export async function listSnapshots(
     .sort((a, b) => byNewest(a, b) || b.atMs - a.atMs)
 }
 
-/** Makes the repository if there is none. Otherwise its lock shows that this host can write there. @throws ProgramError */
+/**
+ * Verifies that this host can write to the off-site repository, by running a command that locks it.
+ * Creates the repository if it doesn't exist.
+ * @throws `ProgramError` if the repository can be neither locked nor created.
+ */
 export async function checkOffsite(location: Location, signal: AbortSignal): Promise<void> {
   try {
     await withoutStaleLocks(location, signal, () => briefly(location, ['key', 'list'], signal))
@@ -163,7 +184,10 @@ function variablesFor({ repository, password }: Location) {
   return { TZ: 'UTC', RESTIC_REPOSITORY: repository, RESTIC_PASSWORD: password }
 }
 
-/** Go prints its stack after an error, and restic prints each retry. Its advice about locks names a command that Muster doesn't have. */
+/**
+ * Rethrows a restic error with a short message and without secrets. Drops Go's stack trace and restic's
+ * retry messages, and replaces the advice to run `unlock`, because Muster has no such command.
+ */
 function rethrowBriefly(failure: unknown, { password, env }: Location): never {
   if (!(failure instanceof ProgramError)) throw failure
   const lines = failure.message

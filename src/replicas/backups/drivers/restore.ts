@@ -1,4 +1,7 @@
-/** Reads restic's snapshots. A snapshot may come from a compromised host, and restic checks the hash of everything that it reads. */
+/**
+ * Reads and restores restic snapshots. A snapshot may come from a compromised host. restic verifies the
+ * hash of everything that it reads.
+ */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { streamOutput } from '../../../base/tools/index.ts'
 import {
@@ -11,22 +14,31 @@ import type { Location } from '../schema.ts'
 import type { Repository } from './repository.ts'
 import { RESTIC, runConfinedOn, runOn } from './restic.ts'
 
-/** A container can create device nodes and file capabilities, and restic would fail on them. `adoptFiles` deletes the devices. */
+/**
+ * A container can create device nodes and set file capabilities, and restic needs these capabilities to
+ * restore such files. `adoptFiles` deletes the device nodes afterwards.
+ */
 const RESTORE_CAPABILITIES = ['mknod', 'setfcap']
-/** See `copy-special-files.sh`. The databases are copied over, because they are on another mount. */
+/**
+ * A script that adds the sparse files and SQLite databases that `copy-special-files.sh` stored
+ * separately. The databases are copied instead of moved, because they are on a different mount.
+ */
 const ADD_COPIES = `cd /copies && tar -xf sparse.tar -C /files --numeric-owner --xattrs --same-owner --same-permissions &&
   cd sqlite && find . -type f -exec cp -a --parents --no-preserve=links --remove-destination -t /files {} +`
 
-/** Streams the SQL text of a snapshot that is a dump. @throws ProgramError */
+/**
+ * Streams the SQL from a snapshot that contains a database dump.
+ * @throws `ProgramError` if restic fails.
+ */
 export function readDump(location: Location, id: string, signal: AbortSignal): AsyncGenerator<Buffer> {
   const command = [...RESTIC, 'dump', '--no-lock', id, '/dump.sql']
   return streamOutput(io => runOn(location, command, io), signal)
 }
 
 /**
- * Fills an empty directory with the files of a snapshot. Needs the repository's lock.
- * @param offsite the location of `backup.repository`, if the snapshot is there
- * @throws ProgramError
+ * Restores a snapshot into the empty directory `files`. The caller must hold the repository's lock.
+ * @param offsite The location of `backup.repository`, if the snapshot should be fetched from there.
+ * @throws `ProgramError` if the restore fails.
  */
 export async function restoreFiles(
   { repository, volumes }: { readonly repository: Repository; readonly volumes: Volumes },
@@ -53,7 +65,10 @@ export async function restoreFiles(
   await adoptFiles(files)
 }
 
-/** Copies a snapshot into a temporary repository, because restic gets no network while it writes an application's files. */
+/**
+ * Copies an off-site snapshot into a temporary local repository, because restic has no network access
+ * while it writes an application's files.
+ */
 async function fetchSnapshot(
   repository: Repository,
   offsite: Location,

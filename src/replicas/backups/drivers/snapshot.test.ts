@@ -1,5 +1,6 @@
 /**
- * A volume with awkward files goes through real restic and SQLite, and through the archive of a live export.
+ * Copies a volume with awkward files through real restic and SQLite, and through the archive of a live
+ * export.
  * @module-tag system
  */
 import { describe, expect, test } from 'vitest'
@@ -13,7 +14,10 @@ import { takeSnapshot } from './snapshot.ts'
 
 const { signal } = new AbortController()
 
-/** Each database has a neighbour that its name would match as a pattern, or after trimming. */
+/**
+ * A script that creates the files. Next to each database is another file that the database's name would
+ * match if the name were treated as a pattern or trimmed.
+ */
 const AWKWARD_FILES = String.raw`
   sqlite3 x 'CREATE TABLE rows AS SELECT 1'
   for name in x-shm x-wal x-journal; do echo upload >$name; done

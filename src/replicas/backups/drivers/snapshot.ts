@@ -1,4 +1,4 @@
-/** Makes a consistent snapshot of one volume, while its services write. */
+/** Takes a consistent snapshot of a volume while its services keep writing to it. */
 import { createHash } from 'node:crypto'
 import { Readable } from 'node:stream'
 import { assert, BASH } from '../../../base/tools/index.ts'
@@ -19,23 +19,32 @@ import { IN_BACKGROUND, optionsFor, RESTIC, runConfinedOn, UNSHARED } from './re
 interface Source {
   readonly volumes: Volumes
   readonly directory: AppDirectory
-  /** The database server. Only the method `files` needs none. */
+  /** The database server's container. Every backup method except `files` requires it. */
   readonly container: Container | undefined
-  /** True ends a dump as soon as it blocks a query. */
+  /** If true, a dump is aborted as soon as it blocks another query. */
   readonly yields: boolean
 }
 
-/** restic would save the beginning of a failed dump, so it is killed before its input ends. */
+/**
+ * A script that pipes a database dump into restic. If the dump fails, the script kills restic before
+ * closing the pipe, because restic would otherwise save the incomplete dump.
+ */
 const DUMP = '{ "${@:1:$0}" || kill -KILL 0; } | "${@:$0+1}"'
-/** restic's status is 3 if it couldn't read a file, which is no fault if the file has only vanished in the meantime. */
+/**
+ * A script that runs `restic backup`. restic exits with status 3 if it couldn't read some files. The
+ * script treats that as success if those files were merely deleted during the backup.
+ */
 const BACK_UP_FILES = `cat >/tmp/exclude; status=0
   "$@" --exclude-file=/tmp/exclude files copies 2>/tmp/errors || status=$?
   if [ $status = 3 ] && ! grep -qvE ': no such file or directory$|^Warning|^$' /tmp/errors; then exit 0; fi
   tail -n 5 /tmp/errors >&2; exit $status`
-/** These files change although the data doesn't. */
+/** Matches database files that change even when the data doesn't. */
 const RESTLESS = /-shm$|(^|\/)pg_stat_tmp(\/|$)/
 
-/** Returns the disk space of a volume's files in bytes, and a digest that changes with any write. */
+/**
+ * Returns the disk space that a volume's files use, in bytes, and a digest that changes whenever a file
+ * is written.
+ */
 export async function scanVolume(directory: AppDirectory, nowMs: number, signal: AbortSignal) {
   const hash = createHash('sha256')
   let total = 0
@@ -47,13 +56,17 @@ export async function scanVolume(directory: AppDirectory, nowMs: number, signal:
     hash.update(type === 'd' ? `${rawPath}\0` : `${bytes} ${changedMs} ${rawPath}\0`)
     if (type === 'd') continue
     total += allocatedBytes
-    // A second write in the same tick of the kernel's clock would not change the time.
+    // A second write within the same kernel clock tick wouldn't change the timestamp. If the file
+    // changed in the last second, hash the current time too, so that the next scan sees a change.
     if (changedMs > nowMs - 1_000) hash.update(String(nowMs))
   }
   return { digest: hash.digest('hex'), bytes: total }
 }
 
-/** @throws ProgramError, or the reason of the signal. The catalog then has no new snapshot */
+/**
+ * Takes a snapshot with the backup method in `snapshot.method`, and adds it to the catalog.
+ * @throws `ProgramError` or the signal's abort reason. In both cases, nothing is added to the catalog.
+ */
 export async function takeSnapshot(
   repository: Repository,
   snapshot: Omit<Snapshot, 'id'>,
@@ -83,14 +96,16 @@ export async function takeSnapshot(
     ]
     return await repository.add(snapshot, () => repository.run(command, { signal }))
   }
-  await copyFiles(...IN_BACKGROUND) // so that the pause covers only the files that change from now on
+  // Copy once before pausing the database, so that only later changes are copied during the pause.
+  await copyFiles(...IN_BACKGROUND)
   await repository.add(snapshot, () => whilePaused(container, copyFiles))
 }
 
 /**
- * Returns a line for restic's `--exclude-file` that matches one path and nothing else. restic has no option for literal
- * paths: it reads lines, trims them, expands `$`, and matches them as patterns.
- * @param path as Latin-1, and so is the result
+ * Returns a line for restic's `--exclude-file` that matches only the given path. Escaping is needed
+ * because restic has no option for literal paths: it trims each line, expands `$` and treats the result
+ * as a pattern.
+ * @param path The path's bytes as a Latin-1 string. The result uses the same encoding.
  */
 export function literalPattern(path: string): string {
   const allButNewline = Buffer.from('\x01-\x09\x0b-\u{10ffff}').toString('latin1')
@@ -98,10 +113,13 @@ export function literalPattern(path: string): string {
     .replace(/[[\]*?\\]/g, '\\$&')
     .replaceAll('$', () => '[$]')
     .replaceAll('\n', `[^${allButNewline}]`)
-  return `${escaped}/` // the slash protects white space at the end, and restic then drops it
+  return `${escaped}/` // The slash keeps trailing whitespace from being trimmed, and restic drops it later.
 }
 
-/** A snapshot has the directories `files` and `copies`. See `copy-special-files.sh`. */
+/**
+ * Backs up a volume's files with restic. The snapshot contains two directories: `files`, and `copies`
+ * for the SQLite databases and sparse files (see `copy-special-files.sh`).
+ */
 async function backUpFiles(
   repository: Repository,
   { volumes, directory }: Source,

@@ -1,4 +1,7 @@
-/** Runs one task within the limits of time and of the disk, and notes its end in the catalog. */
+/**
+ * Runs one backup task with limits on its duration and disk usage, and records the result in the
+ * catalog.
+ */
 import { statfsSync } from 'node:fs'
 import { type Clock, messageOf, poll, Scope, shorten, toOneLine } from '../../../base/tools/index.ts'
 import { type Disk, expiredBy, freeBytesMinOf, type Store, thinToBudget, USUAL } from '../retention.ts'
@@ -7,10 +10,16 @@ import { NO_ROOM } from '../sentences.ts'
 import type { Repository } from './repository.ts'
 import { DamagedError, type Task } from './tasks.ts'
 
-/** A task that hangs must become an alert. The rate is that of a slow line. */
+/**
+ * A task times out so that a hang raises an alert. It gets `ms` plus the time to transfer its data over
+ * a slow connection (`bytesPerMs`), up to `msMax`.
+ */
 const TIME_LIMIT = { ms: 300_000, bytesPerMs: 1_000, msMax: 12 * 3_600_000 }
 const WATCH_MS = 250
-/** A prune reads all snapshots, so it waits until so many have expired. */
+/**
+ * The number of expired snapshots that triggers a prune. Pruning is batched because it reads all
+ * snapshots.
+ */
 const EXPIRED_MIN = 4
 
 class NoRoomError extends Error {}
@@ -23,7 +32,7 @@ export class TaskRun {
   readonly #timeout = new AbortController()
   readonly #signal: AbortSignal
 
-  /** @param all the repositories of this host */
+  /** @param all All repositories on this host. */
   constructor(repository: Repository, all: readonly Repository[], clock: Clock, signal: AbortSignal) {
     this.#repository = repository
     this.#all = all
@@ -32,7 +41,11 @@ export class TaskRun {
     this.#signal = AbortSignal.any([signal, this.#timeout.signal])
   }
 
-  /** Needs the repository's lock. A cancelled task stays due. @throws if the catalog cannot be saved */
+  /**
+   * Runs the task and records its result in the catalog. A canceled task isn't recorded, so it remains
+   * due. The caller must hold the repository's lock.
+   * @throws If the catalog can't be saved.
+   */
   async run(task: Task): Promise<void> {
     const [repository, clock, signal] = [this.#repository, this.#clock, this.#signal]
     const [last, startMs, beginMs] = [
@@ -83,7 +96,10 @@ export class TaskRun {
     await repository.save()
   }
 
-  /** Nobody knows the size of a snapshot before it is made, so the work is stopped if it takes too much of the free space. */
+  /**
+   * Runs `work`, and aborts it with `NoRoomError` if it uses too much of the free disk space. The disk
+   * has to be monitored because a snapshot's size isn't known in advance.
+   */
   async #withRoom(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
     await this.#thin()
     const freeBytesMin = freeBytesMinOf(this.#disk())
@@ -102,13 +118,14 @@ export class TaskRun {
       await work(AbortSignal.any([this.#signal, full.signal]))
     } catch (failure) {
       if (!full.signal.aborted && this.#disk().freeBytes >= freeBytesMin) throw failure
-      await this.#forget([]) // deletes the data of the unfinished snapshot
+      await this.#forget([]) // Prune the data of the unfinished snapshot.
       throw new NoRoomError(NO_ROOM)
     } finally {
       await this.#repository.measure()
     }
   }
 
+  /** Deletes expired snapshots, and then any snapshots that exceed the application's space budget. */
   async #thin(): Promise<void> {
     const repository = this.#repository
     await repository.measure()
@@ -126,7 +143,10 @@ export class TaskRun {
     return this.#repository.forget(snapshots, this.#disk().freeBytes / 2, this.#signal)
   }
 
-  /** Counts as `df` does: the space that is reserved for root does not exist. */
+  /**
+   * Returns the disk's total and free space. Like `df`, it excludes the space that is reserved for
+   * root.
+   */
   #disk(): Disk {
     const { blocks, bfree, bavail, bsize } = statfsSync(this.#repository.paths.folder)
     return { totalBytes: (blocks - bfree + bavail) * bsize, freeBytes: bavail * bsize }

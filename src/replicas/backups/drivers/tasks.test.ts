@@ -1,5 +1,5 @@
 /**
- * The tasks of one host, with real restic and SQLite.
+ * Tests the backup tasks of one host, with real restic and SQLite.
  * @module-tag system
  */
 import { execFileSync, spawn } from 'node:child_process'
@@ -25,7 +25,10 @@ const { signal } = new AbortController()
 
 const USER = 'nobody'
 
-/** @param hasBucket adds a `backup.repository`, which is the directory `bucket` */
+/**
+ * Sets up a host with the application `wiki` and its backup tasks.
+ * @param hasBucket whether to add a `backup.repository`, which is the local directory `bucket`
+ */
 async function host(hasBucket = false) {
   const stateDir = folderWith({ 'apps/wiki/data/page': 'first' })
   const cwd = `${stateDir}/apps/wiki`
@@ -53,7 +56,7 @@ async function host(hasBucket = false) {
     deps,
   ).list(settings)
   const sh = (line: string) => execFileSync('sh', ['-ec', line], { cwd, encoding: 'utf8' }).trim()
-  /** @returns its problem */
+  /** Runs the named task, and returns the problem that it reported, if any. */
   const runTask = async (name = 'snapshot of DATA_DIR') => {
     for (const task of tasks.filter(each => each.name === name))
       await new TaskRun(repository, [repository], systemClock, signal).run(task)
@@ -239,7 +242,7 @@ test('an endless line of a hacked program does not end this process', async () =
   await expect(run(['sh', '-c', 'head -c 600M /dev/zero >&2; exit 1'])).rejects.toThrow('sh failed')
 })
 
-/** Lists the IPv4 ports on which something listens in this worker's network namespace. */
+/** Lists the IPv4 ports on which something is listening in this test worker's network namespace. */
 function readListeningPorts(): number[] {
   const rows = readFileSync('/proc/self/net/tcp', 'utf8').matchAll(/:(\w{4}) 0{8}:0000 0A/g)
   return [...rows].map(([, port = '']) => Number.parseInt(port, 16))

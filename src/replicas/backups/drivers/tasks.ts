@@ -1,4 +1,4 @@
-/** The work that the backups of one application need on this host. */
+/** Defines the backup tasks that this host runs for one application. */
 import { type Clock, type Log, ProgramError, sleep } from '../../../base/tools/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import { isDumped } from '../../../host/volumes/index.ts'
@@ -19,39 +19,48 @@ export interface TaskDeps {
   readonly place: DataPlace
   readonly peers: Pick<Peers, 'ask'>
   readonly ip: string
-  /** Returns the alive member at an address. */
+  /** Returns the name of the alive member that has the given IP address, if there is one. */
   readonly nodeAt: (ip: string | undefined) => string | undefined
 }
 
-/** `snapshot` copies a volume into this host's repository, `pull` from another host's, and `upload` to the one outside. */
+/**
+ * The ways to copy data. `snapshot` backs up a volume into this host's repository, `pull` copies a
+ * snapshot from another host's repository, and `upload` copies a snapshot to the off-site repository.
+ */
 export type CopyKind = 'snapshot' | 'pull' | 'upload'
 
 export interface Task {
   readonly kind: CopyKind | 'check'
-  /** Its words for people, and its key in the catalog. */
+  /** The task's display name, which is also its key in the catalog. */
   readonly name: string
   readonly volume?: Volume
   readonly intervalMs: number
-  /** Returns the time until which its last copy has all writes. */
+  /**
+   * Returns the time up to which the task's latest copy includes all writes, or undefined if there is
+   * no copy.
+   */
   readonly untilMs: () => number | undefined
-  /** @returns the `digest` of the run */
+  /**
+   * Runs the task. The returned value is stored as the run's `digest`, and the next run receives it in
+   * `last`.
+   */
   readonly run: (context: RunContext) => Promise<string | undefined>
 }
 
 export interface RunContext {
   readonly last: Run | undefined
   readonly signal: AbortSignal
-  /** Allows the time for so many bytes. */
+  /** Restarts the task's timeout, allowing enough time to process `bytes` bytes. */
   readonly expect: (bytes: number) => void
-  /** Runs work that fills the disk, within the limits of all backups. */
+  /** Runs work that uses disk space, and aborts the work if it exceeds the disk limits for backups. */
   readonly withRoom: (work: (signal: AbortSignal) => Promise<void>) => Promise<void>
 }
 
-/** restic has found a fault in a repository. */
+/** Thrown when `restic check` finds that a repository is damaged. */
 export class DamagedError extends Error {}
 
 const PIECE_MS_MAX = 60_000
-/** Each daily check reads one of so many parts of the data. */
+/** The data is split into this many subsets, and each daily check reads one of them. */
 const CHECK_PARTS = 7
 
 export class Tasks {
@@ -65,7 +74,10 @@ export class Tasks {
     this.#deps = deps
   }
 
-  /** Databases come before files, so that each row finds its upload. */
+  /**
+   * Lists the tasks in the order in which they should run. Databases are backed up before files, so
+   * that any uploaded file that a database row refers to is in the backup too.
+   */
   list(settings: BackupSettings): Task[] {
     const { offsite, sources } = settings
     const volumes = (this.#release.volumes ?? []).filter(({ name }) => isBackedUp(name, settings))
@@ -122,18 +134,20 @@ export class Tasks {
     const { volumes } = place
     const method = this.#engineOf(volume)
     const latest = this.#latest(volume)
-    // An empty or foreign directory must never become the latest snapshot.
+    // `open` verifies the volume, because an empty or unrelated directory must never become the latest
+    // snapshot.
     const { directory } = await volumes.open(volume.name)
     if (directory === undefined)
       throw new Error(
         'Muster cannot read a volume that is managed by another volume driver. Add the volume to backup.exclude',
       )
-    // Two snapshots never have the same second.
+    // Wait if necessary, so that two snapshots never have the same timestamp in seconds.
     if (Math.abs(clock.wallMs() - (latest?.untilMs ?? 0)) < 1_000) await sleep(clock, 1_000, signal)
     const nowMs = Math.floor(clock.wallMs())
-    const atMs = nowMs - (nowMs % 1_000) // restic takes whole seconds
+    const atMs = nowMs - (nowMs % 1_000) // restic only accepts whole seconds.
     const { digest, bytes } = await scanVolume(directory, nowMs, signal)
-    // A write through a mapping of memory can leave the times of its file as they are.
+    // Skip the snapshot if nothing changed. Still take one every day, because a write to a
+    // memory-mapped file may not update the file's timestamps.
     if (latest && digest === last?.digest && latest.atMs <= nowMs && nowMs < latest.atMs + DAY_MS) {
       latest.untilMs = atMs
       return digest
@@ -141,7 +155,8 @@ export class Tasks {
     expect(bytes)
     const container = await findRunningServer(place, volume.name)
     if (method !== 'files' && container === undefined) throw new Error('its database is not running')
-    // An application that locks a table each minute must get its backup, too.
+    // A dump normally aborts when it blocks a query. It stops doing so once it keeps failing and the
+    // backup is late, so that an application that locks a table every minute still gets backed up.
     const keepsFailing = (last?.failures ?? 0) >= FAILURES_MIN
     const yields =
       !keepsFailing ||
@@ -170,7 +185,8 @@ export class Tasks {
     try {
       await take(method)
     } catch (failure) {
-      // A server that allows no dump still gets a snapshot each day, beside its alert.
+      // If dumps keep failing, pause the database and copy its files once a day instead. The failure is
+      // rethrown, so that it still raises an alert.
       const isLasting = keepsFailing && nowMs > (latest?.untilMs ?? 0) + DAY_MS
       if (isDumped(method) && isLasting && failure instanceof ProgramError) await take('paused')
       throw failure
@@ -227,7 +243,7 @@ export class Tasks {
   async #check({ last, signal, expect }: RunContext): Promise<string | undefined> {
     const { snapshots, bytes } = this.#repository.catalog
     if (last === undefined || snapshots.length === 0) return undefined
-    // After a failure, the same part comes again.
+    // A failed run doesn't update the digest, so the next run checks the same subset again.
     const part = (Number(last.digest ?? 0) % CHECK_PARTS) + 1
     expect(bytes)
     await this.#repository

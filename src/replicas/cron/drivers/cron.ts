@@ -57,25 +57,42 @@ interface CronDeps {
   readonly eventLog: Pick<EventLog, 'append'>
 }
 
-/** A scheduled service of this host, or a former one whose run has not ended. */
+/**
+ * A scheduled service on this host. A service that was removed stays here until its last run has
+ * finished.
+ */
 interface OwnService {
   saved: SavedService
   spec?: ServiceSpec | undefined
-  /** `sinceMs` is a time of `Clock.nowMs`. */
+  /**
+   * The run that is in progress. `sinceMs` is its start time on the monotonic clock (`Clock.nowMs`).
+   */
   run?: { readonly command: CommandRun; readonly sinceMs: number } | undefined
   starting?: Promise<unknown> | undefined
-  /** The last result of `nextTimeOf`. Without it, each pass would parse each schedule. */
+  /** Caches the last result of `nextTimeOf`, so that the schedule isn't parsed again on every pass. */
   next?: { readonly afterMs: number; readonly ms: number | undefined } | undefined
 }
 
 const RUN_TIMEOUT_MS = 24 * 3_600_000
-/** Many changes make one pass. At rest, the passes notice a step of the wall clock. */
+/**
+ * The pause between passes. The minimum combines a burst of changes into one pass. The maximum ensures
+ * that an idle agent notices a jump of the wall clock.
+ */
 const PAUSE_MS = { min: 100, max: 10_000 }
-/** A new agent waits at most this long for another member, and for the runs that it has missed. */
+/**
+ * How long a newly started agent waits to see another member and learn about the runs that it missed,
+ * before it runs schedules on its own.
+ */
 const ALONE_MS = 10_000
-/** A time from before its start waits longer. Another host may have run it, and tries to join only each 30 s. */
+/**
+ * How long an agent that sees no other member waits before starting a run that was due before the agent
+ * started. Another host may already have done that run, and only tries to join every 30 seconds.
+ */
 const ALONE_LATE_MS = 45_000
-/** A balancer reports at most this many scheduled services of other hosts. A member can invent them. */
+/**
+ * The maximum number of other hosts' scheduled services that a load balancer reports. The limit is
+ * needed because a member could announce any number of them.
+ */
 const OTHERS_MAX = 500
 const RESULT_LENGTH_MAX = 150
 const LINE_LENGTH_MAX = 200
@@ -104,7 +121,10 @@ export class Cron {
     this.#startedAtMs = deps.clock.nowMs()
   }
 
-  /** Takes over the runs of the previous agent. Never throws. */
+  /**
+   * Starts running the schedules, and adopts the runs that the previous agent left running. Never
+   * throws.
+   */
   static async start(deps: CronDeps, scope: Scope): Promise<Cron> {
     const schedules = new Cron(deps)
     await schedules.#restore()
@@ -117,7 +137,10 @@ export class Cron {
     return schedules
   }
 
-  /** Starts no more runs. The supervisor ends those that run, or leaves them to the next agent. Can be called twice. */
+  /**
+   * Stops starting new runs. The supervisor either stops the runs in progress or leaves them to the
+   * next agent. Safe to call twice.
+   */
   async stop(): Promise<void> {
     this.#isStopped = true
     this.#timer?.timer.cancel()
@@ -140,7 +163,11 @@ export class Cron {
     })
   }
 
-  /** Returns this host if it can run a service, or else the first one that can. @throws NotFoundError, RefusedError */
+  /**
+   * Chooses a host that can run the service now, preferring this host.
+   * @throws `NotFoundError` if no host has a schedule for the service, or `RefusedError` if none of its
+   *   hosts can run it.
+   */
   hostFor(service: string): string {
     const { self, hosts } = this.#viewOf(service)
     if (hosts.length === 0)
@@ -153,7 +180,11 @@ export class Cron {
     throw new RefusedError(`the hosts of ${service} are down or drained, or have missed a deploy`)
   }
 
-  /** Starts a run on this host. @throws NotFoundError; RefusedError if one runs already, or this host cannot */
+  /**
+   * Starts a run on this host immediately.
+   * @throws `NotFoundError` if this host has no schedule for the service, or `RefusedError` if a run is
+   *   already in progress or this host can't run the service.
+   */
   async runNow(service: string, actor: string): Promise<RunReport> {
     const own = this.#own.get(service)
     if (own === undefined) throw new NotFoundError(`${this.#deps.node} has no schedule for ${service}`)
@@ -166,7 +197,10 @@ export class Cron {
     )
   }
 
-  /** @throws NotFoundError if a later run has ended, too */
+  /**
+   * Returns the report of the run that started on this host at `startMs`.
+   * @throws `NotFoundError` if the run is neither in progress nor the last one that finished.
+   */
   runOf(service: string, startMs: number): RunReport {
     const { running, ended } = this.#own.get(service)?.saved ?? {}
     const run = [running, ended].find(each => each?.startMs === startMs)
@@ -188,7 +222,7 @@ export class Cron {
     for (const saved of this.#written) this.#own.set(saved.service, { saved })
     for (const [service, command] of supervisor.adoptedRuns) {
       const own = this.#ownService(service)
-      // The disk may have been full at its start.
+      // The run may be missing from the state file if the disk was full when the run started.
       const running = own.saved.running ?? { host: node, state: 'running', startMs: clock.wallMs() }
       own.saved = { ...own.saved, running }
       this.#watch(own, command, Math.max(0, clock.wallMs() - running.startMs))
@@ -235,7 +269,10 @@ export class Cron {
     if (this.#own.size > 0) this.#passAfter(pauseMs)
   }
 
-  /** A new or changed schedule counts from now. So a deploy starts no run. */
+  /**
+   * Decides when the service runs next. A new or changed schedule only applies from the current time,
+   * so that a deploy doesn't trigger a run.
+   */
   #decide(own: OwnService, hosts = this.#hosts()): Decision {
     const { schedule, timezone = 'UTC' } = own.spec ?? {}
     const view = this.#viewOf(own.saved.service, hosts)
@@ -264,9 +301,12 @@ export class Cron {
   }
 
   /**
-   * Claims a run in the shared state, and starts it. The first sync brings the runs that this host has not heard
-   * of. After the second one, two hosts that have claimed at the same time agree on the winner. Never rejects.
-   * @returns undefined if `mayStart` is false after the first sync, or another host has won
+   * Claims a run in the shared state, and starts it. Never rejects.
+   *
+   * The shared state is synchronized twice. The first sync fetches runs that this host hasn't heard of.
+   * The second sync makes two hosts that claimed the run at the same time agree on the winner.
+   * @returns The new run, or undefined if `mayStart` returns false after the first sync or another host
+   *   won.
    */
   async #claimAndRun(own: OwnService, actor: string, mayStart: () => boolean, dueMs?: number) {
     const { node, clock, state, supervisor, applications, eventLog } = this.#deps
@@ -283,7 +323,7 @@ export class Cron {
       winner &&
       winner.host !== node &&
       (winner.state === 'running' || winner.startMs >= (dueMs ?? running.startMs))
-    // A deploy may have become complete meanwhile, so the settings and the release are read now.
+    // Read the settings and the release only now, because a deploy may have completed during the syncs.
     const spec = supervisor.wanted('configuration').find(({ name }) => name === service)
     if (hasLost || spec?.schedule === undefined) return undefined
     const release = applications.currentReleaseOf(spec.application ?? '')
@@ -318,7 +358,11 @@ export class Cron {
     void command.ended.then(end => this.#end(own, end, actor, isEndSeen))
   }
 
-  /** Stops a run at its timeout, and after `deploy --clean` or `--remove`. @returns the time until its timeout */
+  /**
+   * Stops the service's run if it has timed out, or if the application was removed with
+   * `deploy --clean` or `--remove`.
+   * @returns The milliseconds until the run times out.
+   */
   #limitRun({ run, spec, saved }: OwnService): number {
     const { clock, applications } = this.#deps
     if (run === undefined || run.command.isStopping) return PAUSE_MS.max
@@ -330,7 +374,11 @@ export class Cron {
     return restMs
   }
 
-  /** @param isEndSeen false if the run has ended while no agent ran */
+  /**
+   * Records the result of the service's current run, and publishes it to the other hosts.
+   * @param isEndSeen False if the run finished while no agent was running, so that its end time is
+   *   unknown.
+   */
   #end(own: OwnService, end: RunEnd, actor = 'schedule', isEndSeen = true): void {
     const { clock, eventLog } = this.#deps
     const { service, running } = own.saved
@@ -339,7 +387,7 @@ export class Cron {
     const isUnknown = end.code === 'exited' && exitStatus === undefined
     const wallMs = Math.max(running.startMs, clock.wallMs())
     const endMs = isEndSeen && !isUnknown ? wallMs : undefined
-    // The output must stay out of `result`, which all members get.
+    // Keep the line of output out of `result`, because `result` is sent to all members.
     const { line = own.run?.command.outputAfter(0).lines.findLast(Boolean), ...cause } = {
       line: undefined,
       ...end,
@@ -365,6 +413,10 @@ export class Cron {
     this.#passAfter(0)
   }
 
+  /**
+   * Publishes this host's run again if the service's entry in the shared state is missing or out of
+   * date.
+   */
   #repairEntry({ saved }: OwnService): void {
     const { node: self, clock } = this.#deps
     const run = runToPublish(
@@ -374,7 +426,10 @@ export class Cron {
     if (run !== undefined) void this.#publish(saved.service, run)
   }
 
-  /** A run must not depend on the shared state, which needs a key, and which a member can fill. */
+  /**
+   * Publishes a run in the shared state. Errors are only logged, because runs must also work if the
+   * shared state doesn't: it requires a key, and any member can fill it up.
+   */
   async #publish(service: string, run: RunReport): Promise<void> {
     await this.#table
       .set(service, run)
@@ -414,7 +469,10 @@ export class Cron {
     return own
   }
 
-  /** Returns the services of this host. A balancer also speaks for hosts that are dead. */
+  /**
+   * Lists the scheduled services that this host reports on. A load balancer also includes other hosts'
+   * services, so that they are still reported when those hosts are dead.
+   */
   #shown() {
     const hosts = this.#hosts()
     const others = isBalancer(this.#deps.serf.local().tags)
@@ -427,7 +485,10 @@ export class Cron {
     }))
   }
 
-  /** Maps each service to its hosts. A dead host that has missed a deploy may announce a service that is gone. */
+  /**
+   * Maps each scheduled service to its hosts. A dead host that missed a deploy is left out, because it
+   * may still announce a service that was removed.
+   */
   #hosts(): ReadonlyMap<string, readonly Host[]> {
     const all = this.#deps.serf.members().flatMap(member => {
       const [name, isAlive] = [member.name, member.status === 'alive']
@@ -453,6 +514,7 @@ export class Cron {
     }
   }
 
+  /** Schedules a pass in `delayMs`, unless an earlier pass is already scheduled. */
   #passAfter(delayMs: number): void {
     const { clock } = this.#deps
     const dueMs = clock.nowMs() + delayMs

@@ -1,4 +1,4 @@
-/** The file in which the agent keeps the runs of this host. */
+/** The file in which the agent saves the state of this host's scheduled runs. */
 import { readFileSync } from 'node:fs'
 import * as z from 'zod'
 import { RunReport } from '../../../cluster/api/responses/schedules.ts'
@@ -8,11 +8,11 @@ const optionalText = z.string().optional()
 
 const SavedService = z.object({
   service: z.string(),
-  /** The schedule and the time zone for which `settledMs` counts. */
+  /** The schedule and time zone that `settledMs` applies to. */
   times: z.string(),
   settledMs: z.number(),
   running: RunReport.optional(),
-  /** The release of `running`, if the service belongs to an application. */
+  /** The release that the current run uses, if the service belongs to an application. */
   release: optionalText,
   ended: RunReport.optional(),
   fault: z
@@ -32,13 +32,17 @@ export function savedPathOf(stateDir: string): string {
   return `${stateDir}/schedules.json`
 }
 
-/** Returns the releases from which an application's runs run now on this host. Their files must stay. */
+/**
+ * Lists the releases that an application's scheduled runs on this host are currently using. The files
+ * of those releases must not be deleted.
+ */
 export function releasesOfRuns(stateDir: string, application: string): string[] {
   try {
     return SavedSchedules.parse(JSON.parse(readFileSync(savedPathOf(stateDir), 'utf8'))).flatMap(
       ({ service, release }) => (applicationOf(service) === application ? (release ?? []) : []),
     )
   } catch {
-    return [] // the host has never had a schedule, or the next agent warns of the file
+    // The host never had a schedule, or the file is damaged. The next agent warns about a damaged file.
+    return []
   }
 }
