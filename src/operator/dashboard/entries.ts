@@ -1,4 +1,7 @@
-/** The rows of the front page. Only the alerts, and a failed first deploy, say which of them are in trouble. */
+/**
+ * The rows of the dashboard's front page. A row's status is derived only from its alerts, and from
+ * whether the application's first deploy failed.
+ */
 import { computed } from '@preact/signals'
 import type {
   Alert,
@@ -11,7 +14,7 @@ import { alertsIn, statusOf, type SummaryScope } from '../../cluster/api/summary
 import { foundIn } from './pools.ts'
 import { isFound, type PagePlace, place, report } from './state.ts'
 
-/** An application, or a pool that belongs to none. */
+/** A row of the front page: either an application, or a pool that doesn't belong to any application. */
 export interface Entry {
   readonly scope: SummaryScope
   readonly place: PagePlace
@@ -19,14 +22,17 @@ export interface Entry {
   /** For example `https://shop.example.org`. */
   readonly domains: readonly string[]
   readonly pools: readonly ReportPool[]
-  /** The worst is first. */
+  /** The row's alerts, most severe first. */
   readonly alerts: readonly Alert[]
   readonly status: Status
 }
 
 const WORST_FIRST: readonly Status[] = ['outage', 'degraded', 'unknown', 'ok']
 
-/** Trouble comes first, then the applications, then the pools. The rest is by name, so no row moves while all is well. */
+/**
+ * The rows of the front page, sorted by status (worst first), then applications before pools, then by
+ * name. This keeps the order stable while everything is healthy.
+ */
 export const entries = computed((): readonly Entry[] =>
   (report.value ? entriesOf(report.value) : []).sort(
     (a, b) =>
@@ -45,7 +51,7 @@ export const openEntry = computed(() => {
   )
 })
 
-/** The entries that fit the search. */
+/** The entries that match the search term. */
 export const foundEntries = computed(() =>
   entries.value.filter(
     ({ scope, domains, pools }) =>

@@ -1,6 +1,7 @@
 /**
- * The dashboard, which runs in a browser. It shows what the agent reports, and judges nothing itself.
- * `scripts/build.mjs` makes one file of this script and `page.css`.
+ * The dashboard, which runs in the browser. It only displays what the agent reports, and makes no
+ * health assessments of its own. `scripts/build.mjs` bundles this script and `page.css` into a single
+ * file.
  */
 import { render } from 'preact'
 import { followAddress, followPast } from './drivers/address.ts'

@@ -20,7 +20,10 @@ import {
 
 /** The front page draws up to this many pools as a traffic map. */
 const MAP_POOLS_MAX = 3
-/** A pool's metrics are averaged over this time. Otherwise a quiet pool's rate would jump between 0 and 1. */
+/**
+ * A pool's metrics are averaged over this time, because the request rate of a quiet pool would
+ * otherwise jump between 0 and 1.
+ */
 const MEAN_MS = 10_000
 
 export const hasManyPools = computed(() => (report.value?.pools.length ?? 0) > MAP_POOLS_MAX)
@@ -36,7 +39,10 @@ const newSamples = computed(() => {
 
 let chosenPool: string | undefined
 
-/** The name of the pool whose charts and servers are shown. An application opens on its trouble, and stays until there is worse. */
+/**
+ * The name of the pool whose charts and servers are shown. When an application is opened, its pool with
+ * the worst problem is selected. That pool stays selected until another one has a worse problem.
+ */
 export const openPool = computed(() => {
   const { application, pool } = place.value
   const { applications, alerts = [] } = report.value ?? {}
@@ -51,7 +57,10 @@ export const openPool = computed(() => {
   return pool ?? chosenPool
 })
 
-/** Returns the traffic of a pool in the last ten seconds. Undefined if it was not measured. */
+/**
+ * Returns a pool's traffic, with the request and failure rates averaged over the last ten seconds.
+ * Returns undefined if there are no samples for the pool.
+ */
 export function metricsOfPool(name: string): TrafficMetrics | undefined {
   const all = newSamples.value.flatMap(({ pools }) => pools[name] ?? [])
   const newest = all.at(-1)
@@ -61,8 +70,9 @@ export function metricsOfPool(name: string): TrafficMetrics | undefined {
 }
 
 /**
- * The number of failed requests in the charts' range, for every place that shows it. Its sources arrive at different
- * times, so the highest one counts. That includes the headline's 5 minutes, which are part of every range.
+ * The number of failed requests in the charts' time range, shared by all views so that they agree. The
+ * number comes from several sources that update at different times, so the highest value is used. One
+ * source is the headline's count for the last 5 minutes, which lie within every range.
  */
 export const failedInRange = computed(() => {
   const { recent } = sample.value ?? {}
@@ -75,15 +85,16 @@ export const failedInRange = computed(() => {
   )
 })
 
-/** True if the server is in traffic, and its latest requests have failed. */
+/** Returns true if the server is in rotation and its most recent requests failed. */
 export function isFailing(id: string): boolean {
   if ((traffic.value?.servers?.[id]?.failed ?? 0) > 0) return true
   return !past.value && readyIds.value.has(id) && lastFailedMs.value.has(id)
 }
 
 /**
- * Returns a text such as `2 of 3 in traffic`. A pool with `scale` also lists replicas that have been replaced or are
- * stopping, so its total would contradict the number of replicas. It gets `8 in traffic, 3 out` instead.
+ * Returns a summary such as `2 of 3 in rotation`. A pool with `scale` gets `8 in rotation, 3 out`
+ * instead, because its servers include replicas that are stopping or have been replaced, so a total
+ * would contradict the number of replicas.
  */
 export function inTrafficText(pools: readonly ReportPool[]): string {
   const servers = pools.flatMap(pool => pool.servers)
@@ -103,7 +114,10 @@ export function nameOf({ container, name }: ReportServer): string {
   return container?.name ?? name
 }
 
-/** Returns the servers that fit the search. */
+/**
+ * Returns the pool's servers that match the search term. If the pool's title or one of its domains
+ * matches, all of its servers are returned.
+ */
 export function foundIn({ name, title, servers }: ReportPool): readonly ReportServer[] {
   const hosts =
     search.value === '' ? [] : (report.value?.routes.filter(({ pool }) => pool === name) ?? [])

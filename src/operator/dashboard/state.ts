@@ -1,5 +1,5 @@
 /**
- * The state of the page. All times come from the agent's clock, because the browser's clock can be
+ * The dashboard's state. All times come from the agent's clock, because the browser's clock may be
  * wrong.
  */
 import { computed, signal } from '@preact/signals'
@@ -19,15 +19,17 @@ export const MINUTE_MS = 60_000
 export const HOUR_MS = 60 * MINUTE_MS
 
 /**
- * The state of the connection to the agent. `busy`: the agent has too many open streams. `handover`: the
- * agent has announced its restart. `stop`: the agent has announced that it stops.
+ * The state of the connection to the agent.
+ * - `busy`: the agent has too many open streams.
+ * - `handover`: the agent announced that it is restarting.
+ * - `stop`: the agent announced that it is stopping.
  */
 export type Contact = 'connecting' | 'live' | 'lost' | 'busy' | 'handover' | 'stop'
 
 export const login = signal<Login>()
 /**
- * The reason why the page is not logged in. Empty if it never had a login key. Undefined while the page
- * is logged in, or is logging in.
+ * Why the dashboard isn't logged in. It is an empty string if there never was a login key, and
+ * undefined while the dashboard is logged in or logging in.
  */
 export const refusal = signal<string>()
 export const contact = signal<Contact>('connecting')
@@ -35,17 +37,20 @@ export const contact = signal<Contact>('connecting')
 export const nowMs = signal(0)
 export const liveReport = signal<HealthReport>()
 export const liveTraffic = signal<TrafficSample>()
-/** The samples of the last minute. The newest is last. */
+/** The traffic samples of the last minute, oldest first. */
 export const minute = signal<readonly TrafficSample[]>([])
 export const seconds = signal<TrafficHistory['seconds']>([])
 export const hour = signal<TrafficHistory['hour']>([])
 
-/** The time that the user has chosen. Undefined: now. */
+/** The time in the past that the user has selected, or undefined to show live data. */
 export const wantedMs = signal<number>()
-/** The agent's response about a chosen time. */
+/** The agent's report for the selected time in the past, or an error if it couldn't be loaded. */
 export const past = signal<Partial<ReportMoment> & { readonly atMs: number; readonly error?: string }>()
 
-/** The view below the summary. It names the open application and pool. Empty: the front page. */
+/**
+ * Identifies the view that is shown below the summary, including the open application and pool. An
+ * empty object means the front page.
+ */
 export interface PagePlace {
   readonly application?: string | undefined
   readonly pool?: string | undefined
@@ -54,16 +59,22 @@ export interface PagePlace {
 
 export const place = signal<PagePlace>({})
 export const wantedRange = signal<Range>('10m')
-/** The data of the charts, or why there is none. Empty while the page asks for it. */
+/**
+ * The data for the charts, or the error that occurred while loading it. Empty while the data is
+ * loading.
+ */
 export const charts = signal<{ readonly response?: MetricHistory; readonly error?: string }>({})
-/** The failed and the slow requests of the charts' pool and range, or why they are not known. */
+/**
+ * The failed and slow requests for the charts' pool and time range, or the error that occurred while
+ * loading them.
+ */
 export const failures = signal<{ readonly response?: FailureList; readonly error?: string }>({})
 /**
- * For each server whose latest requests have failed, the time of that sample. One second alone would show a
- * failing server as healthy whenever it gets no request.
+ * Maps each server whose most recent requests failed to the time of that sample. Looking only at the
+ * current one-second sample would make a failing server appear healthy whenever it gets no requests.
  */
 export const lastFailedMs = signal<ReadonlyMap<string, number>>(new Map())
-/** The details of the open application, or why there are none. */
+/** The details of the open application, or the error that occurred while loading them. */
 export const details = signal<{ readonly response?: ApplicationStatus; readonly error?: string }>({})
 export const search = signal('')
 /** The `id` of the server whose card is open. */
@@ -93,7 +104,7 @@ export const traffic = computed((): TrafficSample | undefined => {
   }
 })
 export const shownMs = computed(() => past.value?.atMs ?? nowMs.value)
-/** `shownMs` in whole minutes, for views that need not change each second. */
+/** `shownMs` rounded up to a whole minute, for views that don't need to update every second. */
 export const shownMinuteMs = computed(() => Math.ceil(shownMs.value / MINUTE_MS) * MINUTE_MS)
 export const isLive = computed(() => wantedMs.value === undefined && contact.value === 'live')
 export const mayAct = computed(() => isLive.value && login.value?.role === 'operator')
@@ -107,7 +118,10 @@ export const range = computed(() => {
   return isEarlier && wantedRange.value === '10m' ? '1h' : wantedRange.value
 })
 
-/** Tells whether one of the texts contains the search term. An empty term is in each text. */
+/**
+ * Returns true if any of the strings contains the search term, ignoring case. An empty search term
+ * matches every string.
+ */
 export function isFound(...texts: readonly (string | undefined)[]): boolean {
   const wanted = search.value.trim().toLowerCase()
   return texts.some(text => text?.toLowerCase().includes(wanted))

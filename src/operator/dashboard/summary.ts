@@ -16,12 +16,15 @@ import {
 } from './state.ts'
 import { clock } from './words.ts'
 
-/** `detail` is the page's own text, for a status that is not known. */
+/**
+ * A summary as the dashboard displays it. `detail` is an explanation that the dashboard adds when the
+ * status is unknown.
+ */
 type Shown = Summary & { readonly detail?: string }
 
 /**
- * The summary of the whole cluster now. If contact is lost, a message about the loss replaces it, so that an
- * outdated calm headline does not stay on the page.
+ * The current summary of the whole cluster. If contact with the agent is lost, a message saying so
+ * replaces the summary, so that an outdated but reassuring headline doesn't stay on the screen.
  */
 export const liveSummary = computed((): Shown => {
   const live = liveReport.value
@@ -37,7 +40,7 @@ export const liveSummary = computed((): Shown => {
   )
 })
 
-/** The summary of the time and of the application that are shown. */
+/** The summary for the time and the application that are currently shown. */
 export const summary = computed((): Shown => {
   const then = past.value
   if (refusal.value !== undefined || (!then && contact.value !== 'live')) return liveSummary.value
@@ -46,7 +49,10 @@ export const summary = computed((): Shown => {
   return summaryOf({ ...report.value, recent: sample.value?.recent }, openEntry.value?.scope)
 })
 
-/** Says whether the open application runs, such as `shop runs.` Undefined on all other pages. */
+/**
+ * A sentence that says whether the open application is running, such as `shop is running.` Undefined if
+ * no application is open, or if the dashboard isn't showing live data.
+ */
 export const runState = computed((): string | undefined => {
   const { application, alerts = [], status } = openEntry.value ?? {}
   if (application === undefined || past.value || contact.value !== 'live') return undefined

@@ -1,4 +1,4 @@
-/** Formats numbers, times and untrusted texts for display. */
+/** Formats numbers, times and untrusted text for display. */
 
 import type { Range } from '../../cluster/api/index.ts'
 import { shorten, unquoteAgents } from '../../base/tools/format.ts'
@@ -12,7 +12,10 @@ export const RANGE_NAMES: Readonly<Record<Range, string>> = {
 export const DAY_MS = 86_400_000
 const CHARACTERS_MAX = 1_000
 
-/** Cuts a long text. Removes a terminal's colours, and characters that hide or reverse other text. */
+/**
+ * Makes untrusted text safe to display. Truncates it, removes terminal color codes, and replaces
+ * characters that could hide or reverse other text.
+ */
 export function printable(text: string): string {
   return shorten(text, CHARACTERS_MAX)
     .replace(/\p{Cc}\[[\d;]*m/gu, '')
@@ -20,7 +23,10 @@ export function printable(text: string): string {
     .replace(/[\p{Cc}\p{Bidi_Control}]/gu, '\ufffd')
 }
 
-/** Names the agents whose words a text has once, at its end. */
+/**
+ * Removes the markers that attribute parts of a message to other agents, and names those agents once at
+ * the end instead, as in `… (says web-1)`.
+ */
 export function withOneSource(marked: string): string {
   const { text, sources } = unquoteAgents(marked)
   return sources.length === 0
@@ -28,26 +34,32 @@ export function withOneSource(marked: string): string {
     : `${shorten(text, CHARACTERS_MAX / 2)} (says ${sources.join(', ')})`
 }
 
-/** Returns `14:02:11` in the browser's time zone, or `Dec 18` for a time long before `nowMs`. */
+/**
+ * Formats a time as `14:02:11` in the browser's time zone, or as `Dec 18` if it is more than a day
+ * before `nowMs`.
+ */
 export function clock(atMs: number, nowMs = atMs): string {
   const date = new Date(atMs)
   return nowMs - atMs > DAY_MS ? date.toDateString().slice(4, 10) : date.toTimeString().slice(0, 8)
 }
 
-/** Returns `14:02:11`, or `Fri 14:02` if the day matters. */
+/** Formats a time as `14:02:11`, or as `Fri 14:02` if `hasDay` is true. */
 export function moment(atMs: number, hasDay: boolean): string {
   const day = new Date(atMs).toDateString().slice(0, 3)
   return hasDay ? `${day} ${clock(atMs).slice(0, 5)}` : clock(atMs)
 }
 
-/** Returns a response time as a number and its unit. */
+/** Formats a response time, and returns the number and its unit separately. */
 export function timeParts(ms: number): [number: string, unit: string] {
   return ms < 1000
     ? [ms < 1 ? '<1' : amount(ms), ' ms']
     : [String(Number((ms / 1000).toFixed(1))), ' s']
 }
 
-/** Rounds a number. A small number never becomes `0`. */
+/**
+ * Formats a number in rounded form, such as `0.3`, `42` or `12k`. A small positive number is never
+ * shown as `0`.
+ */
 export function amount(value: number | undefined): string {
   if (value === undefined) return '–'
   if (value >= 10_000) return `${Math.round(value / 1000)}k`
@@ -58,7 +70,7 @@ export function percent(share: number): string {
   return `${Math.round(share * 100)}%`
 }
 
-/** Adds a full stop, unless the text is empty or already ends like a sentence. */
+/** Appends a period, unless the text is empty or already ends like a sentence. */
 export function sentence(text: string): string {
   return /[.!?…]$|^$/.test(text) ? text : `${text}.`
 }

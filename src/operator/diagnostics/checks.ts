@@ -1,4 +1,7 @@
-/** Asks an agent for all that `muster doctor` shows. It loads nothing else of this module. */
+/**
+ * Fetches everything that `muster doctor` shows from an agent. This file doesn't load the rest of the
+ * diagnostics module.
+ */
 import { type Alert, apiRequest } from '../../cluster/api/index.ts'
 
 export interface Checks {
@@ -9,10 +12,13 @@ export interface Checks {
   readonly needsKey?: boolean | undefined
 }
 
-/** @throws if the agent does not answer */
+/**
+ * Fetches the results of the checks from the agent that listens on `socket`.
+ * @throws if the agent does not respond
+ */
 export async function askForChecks(socket: string): Promise<Checks> {
   const { alerts, needsKey } = await apiRequest(socket, 'GET /v1/why')
-  // These need the agent's own socket.
+  // This route is only available on the agent's local socket, so a failure is ignored.
   const { lines = [], publicMembers = [] } =
     (await apiRequest(socket, 'GET /internal/single-points', {}).catch(() => undefined)) ?? {}
   return { alerts, singlePoints: lines, publicMembers, needsKey }

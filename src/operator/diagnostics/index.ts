@@ -1,13 +1,19 @@
 /**
- * diagnostics: counts requests, and finds the alerts. It only reads; it changes nothing.
+ * The diagnostics module counts requests and derives alerts. It only observes the system and never
+ * changes it.
  *
- * Rules turn facts and counts into alerts. The status is the worst alert that fires, and the headline is a
- * count and that alert. Nothing here says whether users are affected.
- * - `drivers/`: the network link, and the files that tell when an agent last ran.
- * - `alerts/`: the rules and texts of alerts. `alerts.ts` joins them with those that other modules raise.
- * - `traffic/`: watches the samples of `metrics`, and makes charts from the counts of all balancers.
- * - `why/`: collects the facts, also from other agents, and answers `muster why`, `doctor` and `status`.
- * - `report/`: on a balancer, lets alerts fire, records and notifies them, and keeps the dashboard's report.
+ * Rules turn facts and request counts into alerts. The status is determined by the most severe firing
+ * alert, and the headline consists of a request count and that alert. The module never claims to know
+ * whether users are affected.
+ * - `drivers/` reads the state of the network link, and the files that show when an agent last ran.
+ * - `alerts/` contains the rules and messages of alerts. `alerts.ts` combines these alerts with those
+ *   that other modules raise.
+ * - `traffic/` watches the samples from `metrics`, and builds charts from the counts of all load
+ *   balancers.
+ * - `why/` collects facts from this and other agents, and responds to `muster why`, `doctor` and
+ *   `status`.
+ * - `report/` runs on load balancers. It decides when alerts fire, records them, sends notifications,
+ *   and maintains the dashboard's report.
  */
 export { logWithSentences, reasonFields, toSentence } from './alerts/to-sentence.ts'
 export type { RaisedAlert } from './alerts/facts.ts'
@@ -21,7 +27,7 @@ export { SinkWatch } from './why/sinks.ts'
 export { quickReport, whyReport } from './why/why.ts'
 export type { Sources } from './why/sources.ts'
 
-/** Loads the code of the report, which only balancers need. */
+/** Loads the code that builds the report, which only load balancers need. */
 export const loadReport = async () => ({
   ...(await import('./report/reporter.ts')),
   ...(await import('./report/applications.ts')),
@@ -30,8 +36,11 @@ export const loadReport = async () => ({
   ...(await import('./report/cluster-traffic.ts')),
 })
 
-/** Loads the code that runs `notify` on a host that is no balancer. */
+/** Loads the code that runs `notify` on a host that is not a load balancer. */
 export const loadStandIn = () => import('./report/stand-in.ts')
 
-/** Loads the code that adds up the metrics of the balancers. Other hosts need it only for `muster why`. */
+/**
+ * Loads the code that adds up the metrics of all load balancers. Other hosts need it only for
+ * `muster why`.
+ */
 export const loadTrafficMetrics = () => import('./traffic/cluster-metrics.ts')

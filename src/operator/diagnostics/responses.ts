@@ -1,6 +1,6 @@
 /**
- * The responses that agents send each other to diagnose the cluster. A time is given as an age in ms,
- * because the clocks of two hosts may differ.
+ * The responses that agents send each other to diagnose the cluster. Times are given as ages in
+ * milliseconds, because the clocks of two hosts may differ.
  */
 import * as z from 'zod'
 import { Alert, SummaryCount } from '../../cluster/api/responses/alerts.ts'
@@ -9,10 +9,10 @@ import { SinkReport } from '../../cluster/api/responses/sinks.ts'
 
 const amount = number.min(0).max(Number.MAX_SAFE_INTEGER)
 
-/** A probe of a server by an agent. */
+/** The result of an agent's probe of a server. */
 const ProbeFacts = z.object({
   request: text, // for example `GET /up` or `connecting to 10.0.0.7:3000`
-  problem: text.optional(), // absent if the probe has passed
+  problem: text.optional(), // absent if the probe passed
   failure: text.optional(), // the kind of problem, such as `refused` or `late`
   code: number.optional(), // the HTTP status
   body: text.optional(), // the first characters of the response
@@ -25,43 +25,43 @@ const HostServiceFacts = z.object({
   name: text,
   state: text,
   stateAgeMs: amount,
-  /** Since its last run of ten minutes. */
+  /** The number of restarts since the service last ran for ten minutes. */
   restarts: amount,
   pid: number.optional(),
   reason: text.optional(),
   pool: text.optional(),
   port: number.optional(),
-  lastLine: text.optional(), // the last line of output. Absent after a failure
+  lastLine: text.optional(), // the last line of output; absent after a failure
   isFrozen: boolean, // true if a signal or a debugger has stopped the process
-  listens: z.array(number).optional(), // the TCP ports of the process. Absent: not known
+  listens: z.array(number).optional(), // the TCP ports on which the process listens; absent if they are unknown
   probe: ProbeFacts.optional(),
-  failure: text.optional(), // why the previous instance failed, if `reason` does not say it
+  failure: text.optional(), // why the previous instance failed, unless `reason` already explains it
   failureCode: text.optional(), // the last failure as a code
-  ranMs: amount.optional(), // how long the instance with the last failure had run
+  ranMs: amount.optional(), // how long the instance that failed last had been running
   errorLine: text.optional(), // the line of output that explains the last failure
   loggedError: text.optional(), // the last error in the output of a server that is ready
-  checksPage: boolean.optional(), // true if its agent checks it with an HTTP request
+  checksPage: boolean.optional(), // true if the agent checks the service with an HTTP request
   replacement: text.optional(), // for example `was replaced, because it hung`
-  tooLarge: text.optional(), // says that the instance needs more than its `mem_limit`
+  tooLarge: text.optional(), // a message saying that the instance needs more than its `mem_limit`
 })
 export type HostServiceFacts = Infer<typeof HostServiceFacts>
 
-/** A pool, as one balancer sees it. */
+/** A pool, as one load balancer sees it. */
 const HostPoolFacts = z.object({
   name: text,
   ready: amount,
   servers: amount,
   minServers: amount,
-  holdMs: amount.optional(), // the longest wait for a server. Absent: requests do not wait
+  holdMs: amount.optional(), // how long a request may wait for a server; absent if requests don't wait
   backup: text.optional(), // a backup server that is up
   expects: text.optional(), // the response that the pool's `tcp-check` expects
-  /** True if it has no members, and the template has all its servers `disabled`. */
+  /** True if the pool has no members, and all of its servers are `disabled` in the template. */
   isDisabled: boolean.optional(),
-  hasLimit: boolean.optional(), // true if a setting limits the requests of a server
+  hasLimit: boolean.optional(), // true if a setting limits the number of requests per server
 })
 export type HostPoolFacts = Infer<typeof HostPoolFacts>
 
-/** A server in a pool, as one balancer sees it. */
+/** A server in a pool, as one load balancer sees it. */
 const HostServerFacts = z.object({
   pool: text,
   name: text, // the member's name, or `member:port`
@@ -73,11 +73,11 @@ const HostServerFacts = z.object({
   haproxyWeight: amount, // equal to `weight` if HAProxy does not have the server
   slot: text.optional(), // the name in HAProxy, if the template uses slots
   isBackup: boolean.optional(),
-  /** HAProxy's status, such as `DOWN 1/2`. Absent: HAProxy does not have the server. */
+  /** HAProxy's status for the server, such as `DOWN 1/2`. Absent if HAProxy doesn't have the server. */
   status: text.optional(),
   statusAgeMs: number.optional(),
-  downs: amount.optional(), // how often checks have taken the server out of traffic
-  /** HAProxy's last check. */
+  downs: amount.optional(), // how many times health checks have taken the server out of rotation
+  /** The result of HAProxy's last health check. */
   check: z
     .object({
       status: text,
@@ -103,56 +103,71 @@ const HostServerFacts = z.object({
       quietMs: number.optional(),
     })
     .optional(),
-  recent: z.object({ requests: amount, failed: amount }).optional(), // its last requests
+  // Counts of the server's most recent requests.
+  recent: z.object({ requests: amount, failed: amount }).optional(),
   probe: ProbeFacts.optional(),
-  /** Its last change in HAProxy that Muster did not make. */
+  /** The last change to this server in HAProxy that Muster didn't make. */
   drift: z.object({ outcome: text, agoMs: number }).optional(),
 })
 export type HostServerFacts = Infer<typeof HostServerFacts>
 
-/** The variables of a running service. A digest has 16 bits: it shows a difference, but not a value. */
+/**
+ * The environment variables of a running service. Each digest has only 16 bits, which is enough to
+ * detect a difference without revealing the value.
+ */
 const HostEnvironment = z.object({
   service: text,
   variables: z.array(z.object({ name: text, digest: text })).max(500),
 })
 export type HostEnvironment = Infer<typeof HostEnvironment>
 
-/** An alert, as one agent tells it to another. `next` has the advice with its command. */
+/**
+ * An alert in the form that one agent sends to another. `next` contains both the advice and its
+ * command.
+ */
 const SharedAlert = Alert.omit({ sinceMs: true, isPending: true }).extend({
-  code: z.string().regex(/^[a-z-]{1,40}$/), // it becomes a label in Prometheus
+  code: z.string().regex(/^[a-z-]{1,40}$/), // restricted because it becomes a Prometheus label
   next: text,
   forMs: amount.optional(),
   agoMs: amount.optional(),
 })
 export type SharedAlert = Infer<typeof SharedAlert>
 
-/** All that one agent knows without asking others. If a list is too long, it lacks those that are well. */
+/**
+ * Everything that one agent knows without asking others. If a list is too long, the healthy entries are
+ * left out.
+ */
 export const HostFacts = z.object({
   services: z.array(HostServiceFacts).max(200),
   environments: z.array(HostEnvironment).max(200),
   sinks: z.array(SinkReport.omit({ host: true, target: true, needsLook: true, note: true })).max(16),
-  /** The faults that the parts of the agent have raised. Empty on a balancer. */
+  /** The faults that the agent's components have raised. Empty on a load balancer. */
   alerts: z.array(SharedAlert).max(100),
-  pools: z.array(HostPoolFacts).max(2_000), // only with `what`, on a balancer
-  servers: z.array(HostServerFacts).max(200), // only with `what`, on a balancer
+  // Set only by a load balancer, and only if the request has a `what` parameter.
+  pools: z.array(HostPoolFacts).max(2_000),
+  // Set only by a load balancer, and only if the request has a `what` parameter.
+  servers: z.array(HostServerFacts).max(200),
 })
 export type HostFacts = Infer<typeof HostFacts>
 
-/** An alert that `notify` has told. Alerts of one message have the same `group`. */
+/**
+ * An alert that was reported through `notify`. Alerts that were sent in the same message have the same
+ * `group`.
+ */
 export const SentAlert = Alert.pick({ id: true, severity: true, summary: true }).extend({
   group: amount,
 })
 export type SentAlert = Infer<typeof SentAlert>
 
-/** The faults that fire on one balancer, and the last message of `notify` that it knows. */
+/** The faults that are firing on one load balancer, and the last `notify` message that it knows of. */
 export const BalancerView = z.object({
   alerts: z.array(SharedAlert).max(100),
-  notifies: boolean, // true if this balancer has the setting `notify`
+  notifies: boolean, // true if this load balancer has the `notify` setting
   notified: z.object({ agoMs: amount, alerts: z.array(SentAlert).max(200) }).optional(),
 })
 export type BalancerView = Infer<typeof BalancerView>
 
-/** The faults that fire on all balancers, and the count of the headline. */
+/** The faults that are firing on any load balancer, and the request count for the headline. */
 export const ClusterView = z.object({
   alerts: z.array(SharedAlert).max(100),
   count: SummaryCount.optional(),

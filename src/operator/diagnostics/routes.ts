@@ -5,29 +5,35 @@ import { BuildProgress } from '../../replicas/applications/schema.ts'
 const responses = () => import('./responses.ts')
 
 export const DIAGNOSTICS_ROUTES = {
-  /** `what` is as for `GET /v1/why`. With `probe`, the agent also probes the services and servers. */
+  /**
+   * `what` has the same meaning as for `GET /v1/why`. If `probe` is set, the agent also probes the
+   * services and servers.
+   */
   'GET /internal/facts': {
     rights: ['socket', 'cluster'],
-    isCommand: false, // the handler leaves out log lines
+    isCommand: false, // The handler itself omits log lines for callers that may not read them.
     query: z.object({ what: params.subject, probe: params.flag }),
     response: async () => (await responses()).HostFacts,
     hasSentences: true,
     responseBytesMax: 512 * KIB,
   },
-  /** `changed` names a balancer whose own view has changed. This balancer then asks it. */
+  /**
+   * `changed` names a load balancer whose view has changed. The receiving load balancer then fetches
+   * that view.
+   */
   'GET /internal/view': {
     rights: ['socket', 'cluster'],
-    isCommand: false, // the handler leaves out log lines
+    isCommand: false, // The handler itself omits log lines for callers that may not read them.
     query: z.object({ changed: params.subject }),
     response: async () => (await responses()).BalancerView,
     hasSentences: true,
     responseBytesMax: 512 * KIB,
     isForBalancers: true,
   },
-  /** Hosts that are no balancers ask this for `GET /v1/summary`. */
+  /** Hosts that are not load balancers use this route to respond to `GET /v1/summary`. */
   'GET /internal/cluster-view': {
     rights: ['socket', 'cluster'],
-    isCommand: false, // the handler leaves out log lines
+    isCommand: false, // The handler itself omits log lines for callers that may not read them.
     response: async () => (await responses()).ClusterView,
     hasSentences: true,
     responseBytesMax: 512 * KIB,

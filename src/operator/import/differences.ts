@@ -1,4 +1,4 @@
-/** The lines of a foreign file that are not carried over with the same meaning. */
+/** Describes and formats the lines of an imported file that don't keep their meaning in Muster. */
 import { groupBy } from '../../base/tools/index.ts'
 
 /**
@@ -13,7 +13,7 @@ export interface ImportDifference {
   readonly path: string
   /** Undefined if the difference is about the whole file, or about a line that is missing. */
   readonly line: number | undefined
-  /** The text to print for the line. It is only the line's key if the value may hold a secret. */
+  /** The text to print for the line. If the line's value may contain a secret, this is only the key. */
   readonly text: string
   /** Says what is different, and what to do. Lines with the same advice are printed together. */
   readonly advice: string
@@ -47,8 +47,9 @@ export function differencesText(differences: readonly ImportDifference[]): strin
 }
 
 /**
- * Returns the final error message if the differences forbid the import. Undefined if the import may go
- * on.
+ * Returns the error message to print if the differences block the import, or undefined if the import
+ * can continue.
+ * @param isAccepted whether the user passed `--accept-differences`
  */
 export function obstacleIn(
   differences: readonly ImportDifference[],
@@ -62,7 +63,7 @@ export function obstacleIn(
   return undefined
 }
 
-/** Formats the place of a line, such as `supervisord.conf:7`. */
+/** Formats the location of a line, such as `supervisord.conf:7`. */
 export function placeOf({ path, line }: Pick<ImportDifference, 'path' | 'line'>): string {
   return line === undefined ? path : `${path}:${line}`
 }

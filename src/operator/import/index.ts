@@ -1,7 +1,8 @@
 /**
- * import: makes settings of Muster from the files of other programs: haproxy.cfg and
- * supervisord.conf. Pure: the command `muster import` reads and writes the files.
- * Each line is carried over with the same meaning, or named as a `ImportDifference`, which holds no secret.
+ * Converts `haproxy.cfg` and `supervisord.conf` files to Muster's settings. Every line either keeps its
+ * meaning or is reported as an `ImportDifference`, which never contains a secret.
+ *
+ * This module is pure. The `muster import` command reads and writes the files.
  */
 import { importHaproxy } from './haproxy/template.ts'
 import { ImportError, type ImportHost, type Imported, type SourceFile } from './imported.ts'
@@ -11,7 +12,11 @@ export { type ImportDifference, differencesText, obstacleIn } from './difference
 export { type ImportHost, ImportError, type Imported, type SourceFile } from './imported.ts'
 export { addToMusterYaml, yamlWithoutSecrets } from './muster-yaml.ts'
 
-/** @throws ImportError */
+/**
+ * Detects whether the file is a `haproxy.cfg` or a `supervisord.conf`, and converts it to Muster's
+ * settings.
+ * @throws ImportError if the file has any other format, or can't be converted
+ */
 export function importFile(file: SourceFile, host: ImportHost): Imported {
   const { path, text } = file
   if (/^\s*\[(program:|supervisord\])/m.test(text)) return importSupervisord(file, host)

@@ -6,27 +6,29 @@ import { ImportError, type Imported, type ImportedSettings } from './imported.ts
 export interface YamlOptions {
   /** The file's path, for error messages. */
   readonly path: string
-  /** The file's present text. Undefined if there is none. */
+  /** The file's current contents, or undefined if the file doesn't exist. */
   readonly text: string | undefined
-  /** The cluster key to write into a new file. It is used only if the option `key` is not set. */
+  /** The cluster key to write into a new file. It is only used if `key` isn't set. */
   readonly newKey: string
   /** The cluster key of the hosts in `join`. */
   readonly key?: string | undefined
-  /** Hosts that run Muster already. */
+  /** Hosts that already run Muster, for `cluster.join`. */
   readonly join?: readonly string[] | undefined
-  /** The value for `cluster.balancer_key`. It is written only into the file of a balancer. */
+  /** The value for `cluster.balancer_key`. It is only written if the host is a load balancer. */
   readonly balancerKey?: string | undefined
   /** The pool for services that have a port and no pool. */
   readonly pool?: string | undefined
   /** The template's path, relative to the file. */
   readonly template: string
-  /** Replace settings that the file already has. */
+  /** Whether to replace settings that the file already has. */
   readonly force: boolean
 }
 
 /**
- * Adds the imported settings to `muster.yaml`. All others stay, with their comments.
- * @throws ImportError if the file already has a balancer's template, or a service with this name
+ * Adds the imported settings to `muster.yaml`, and returns the file's new contents. Existing settings
+ * and comments are preserved.
+ * @throws ImportError if the file isn't valid YAML, or if it already has one of the imported entries,
+ *   such as a service with the same name, and `force` isn't set
  */
 export function addToMusterYaml(imported: readonly Imported[], options: YamlOptions): string {
   const document: Document = parseDocument(options.text ?? newFile(options))
@@ -44,7 +46,7 @@ export function addToMusterYaml(imported: readonly Imported[], options: YamlOpti
     if (comment !== '') node.commentBefore = comment
     document.setIn([section, name], node)
     const parent = document.get(section)
-    if (isCollection(parent)) parent.flow = false // one line for each entry
+    if (isCollection(parent)) parent.flow = false // write one entry per line
   }
   if (options.join !== undefined) add('cluster', 'join', options.join)
   if (options.key !== undefined) document.setIn(['cluster', 'encrypt'], options.key)
@@ -64,11 +66,12 @@ export function addToMusterYaml(imported: readonly Imported[], options: YamlOpti
 }
 
 /**
- * Returns a `muster.yaml` that is safe to print. `***` replaces secret keys, the values of variables,
- * and commands that contain such values.
+ * Returns a version of `muster.yaml` that is safe to print. Secret keys, the values of environment
+ * variables, and commands that contain such values are replaced with `***`.
  */
 export function yamlWithoutSecrets(text: string, imported: readonly Imported[]): string {
-  // In a command, a value may be split into words, and its quotes may be escaped.
+  // Search for the pieces of each secret, because a command may split the secret into words or escape
+  // its quotes.
   const pieces = imported.flatMap(({ secrets = [] }) =>
     secrets.flatMap(value => value.match(/[^\s"'\\]+/g) ?? []),
   )
@@ -85,7 +88,10 @@ export function yamlWithoutSecrets(text: string, imported: readonly Imported[]):
   return hideSecrets(document.toString({ lineWidth: 0 }))
 }
 
-/** The length up to which a map or list is written on one line. A longer one has a line for each entry. */
+/**
+ * A map or list that is shorter than this many characters is written on one line. Longer ones get one
+ * line per entry.
+ */
 const FLOW_CHARS_MAX = 80
 
 function newFile({ join, newKey }: YamlOptions): string {
@@ -111,7 +117,7 @@ function commentFor(settings: ImportedSettings, differences: readonly ImportDiff
   ].join('\n')
 }
 
-/** Leaves out what is undefined or empty, also inside `restart` and `stop`. */
+/** Removes settings that are undefined or empty, including those nested in `restart` and `stop`. */
 function withoutEmpty(settings: ImportedSettings): ImportedSettings {
   const entries = Object.entries(settings).map(([key, value]) => [
     key,

@@ -1,8 +1,7 @@
 /**
- * ledger: lets an application record the id of each request that it executes, except safe ones
- * such as GET. `muster prove` sends requests and compares their ids with the ledger, to find
- * requests that ran twice, or were answered but did not run. The ledger works with Express,
- * Connect and `node:http`.
+ * Lets an application record the ID of each request that it executes, except for safe requests such as
+ * GET. `muster prove` compares the IDs that it sent with this ledger, to find requests that ran twice,
+ * or that got a response without having run. The ledger works with Express, Connect and `node:http`.
  */
 export {
   type ExecutedLedger,

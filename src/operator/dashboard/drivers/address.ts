@@ -8,18 +8,22 @@ import { effect, untracked } from '@preact/signals'
 import { login, opened, past, type PagePlace, place, search, wantedMs } from '../state.ts'
 import { type AgentError, ask, logIn } from './agent.ts'
 
-/** The shortest pause between two requests while somebody drags the slider. */
+/** The minimum interval between requests for past reports while the user drags the time slider. */
 const ASK_PAUSE_MS = 120
 
 /**
- * Reads the URL's fragment now, and after each change. Resolves when the login has succeeded or failed.
+ * Applies the URL's fragment to the dashboard's state, both now and whenever the fragment changes.
+ * Resolves once the initial login has succeeded or failed.
  */
 export async function followAddress(): Promise<void> {
   addEventListener('hashchange', () => void readAddress())
   await readAddress()
 }
 
-/** Loads the time that the user has chosen, and writes it into the address. */
+/**
+ * Whenever the user selects a time in the past, loads the report for that time and writes the time into
+ * the URL's fragment.
+ */
 export function followPast(): void {
   let askedMs = -Infinity
   effect(() => {
@@ -40,7 +44,9 @@ export function followPast(): void {
   })
 }
 
-/** Returns the link to a view of the page. The link keeps the time that the user has chosen. */
+/**
+ * Returns the link to a view of the dashboard. The link preserves the time that the user has selected.
+ */
 export function linkTo({ application, pool, view }: PagePlace): string {
   const words = Object.entries({ application, pool, view, at: wantedMs.value }).filter(
     ([, value]) => value !== undefined,

@@ -5,11 +5,14 @@ import { toRawRequest } from '../../../cluster/api/raw-request.ts'
 import { contact, isVisible, liveReport, login, refusal } from '../state.ts'
 import { printable, withOneSource } from '../words.ts'
 
-/** An alert names its sources once for all its texts, and a line of a log has none. */
+/**
+ * The JSON keys whose strings aren't passed through `withOneSource`. An alert names its sources only
+ * once for all of its strings, and a log line has no sources.
+ */
 const KEPT_AS_SENT = ['summary', 'description', 'advice', 'line']
 const STORED = 'muster-login'
 
-/** The agent has answered with an error. `status` is the HTTP status. */
+/** A request to the agent failed. `status` is the HTTP status, or 0 if the agent didn't respond. */
 export class AgentError extends Error {
   readonly status: number
 
@@ -37,8 +40,9 @@ export async function logIn(code: string | null): Promise<void> {
 }
 
 /**
- * Sends a request to the agent, with the login key.
- * @throws AgentError if the agent answers with an error. Its status is 0 if the agent does not answer
+ * Sends a request to the agent, authorized with the login key.
+ * @throws AgentError if the agent responds with an error or doesn't respond at all. In the latter case,
+ *   `status` is 0.
  */
 export async function request(path: string, init: RequestInit = {}): Promise<Response> {
   const used = login.peek()
@@ -47,7 +51,8 @@ export async function request(path: string, init: RequestInit = {}): Promise<Res
     throw new AgentError(0, 'The agent is not responding')
   })
   if (response.ok) return response
-  // A login sends a code in its own headers. Its refusal says nothing about the key.
+  // A 401 means that the stored key is no longer valid, unless the request had its own headers. A login
+  // request sends a one-time code that way, so its failure says nothing about the key.
   if (response.status === 401 && init.headers === undefined && used === login.peek()) forgetKey()
   const { error } = await response
     .text()
@@ -56,7 +61,10 @@ export async function request(path: string, init: RequestInit = {}): Promise<Res
   throw new AgentError(response.status, error || `The agent responded with status ${response.status}`)
 }
 
-/** Sends a request of the table in `api/routes.ts`. @throws AgentError */
+/**
+ * Calls one of the API endpoints that are defined in `api/routes.ts`, and parses the response.
+ * @throws AgentError
+ */
 export async function ask<E extends EndpointFor<'viewer' | 'link'>>(
   endpoint: E,
   query: ClientRequestOf<E>,
@@ -66,7 +74,10 @@ export async function ask<E extends EndpointFor<'viewer' | 'link'>>(
   return parse(await (await request(path, { ...init, method })).text())
 }
 
-/** Parses JSON from the agent, and makes each string safe to show. So no view has to clean strings. */
+/**
+ * Parses JSON from the agent and makes every string safe to display, so that the views don't have to
+ * sanitize strings themselves.
+ */
 export function parse<T>(json: string): T {
   return JSON.parse(json, (key, value) => {
     if (typeof value !== 'string') return value
@@ -89,7 +100,10 @@ export function repeat(pauseMs: number, step: (signal: AbortSignal) => Promise<v
   return () => ended.abort()
 }
 
-/** Like `repeat`, but not in a hidden tab: a browser has only six connections for all its tabs. */
+/**
+ * Like `repeat`, but pauses while the tab is hidden, because a browser shares only six connections to
+ * the agent among all of its tabs.
+ */
 export const repeatWhileVisible: typeof repeat = (pauseMs, step) =>
   effect(() => (isVisible.value ? repeat(pauseMs, step) : undefined))
 
@@ -108,7 +122,7 @@ function store(fresh: Login): void {
 
 function forgetKey(): void {
   const storage = storageOf(login.peek()?.role)
-  // Another tab may have stored a newer key.
+  // Only remove the key that was rejected, because another tab may have stored a newer one.
   if (storage.getItem(STORED) === JSON.stringify(login.peek())) storage.removeItem(STORED)
   login.value = undefined
   liveReport.value = undefined

@@ -1,4 +1,7 @@
-/** Polls the agent for data that the event stream does not include, while the page shows that data. */
+/**
+ * Polls the agent for data that the event stream doesn't include, for as long as the dashboard shows
+ * that data.
+ */
 import { computed, effect, useSignal } from '@preact/signals'
 import { useEffect } from 'preact/hooks'
 import type { ResponseOf, ClientRequestOf, EndpointFor, Range } from '../../../cluster/api/index.ts'
@@ -8,7 +11,8 @@ import { charts, details, failures, login, place, range } from '../state.ts'
 import { ask, repeatWhileVisible } from './agent.ts'
 
 /**
- * The polling interval for each time range of the charts. Each poll makes the agent ask all balancers.
+ * The polling interval for each time range of the charts. Every poll makes the agent query all load
+ * balancers.
  */
 const RANGE_POLL_MS: Readonly<Record<Range, number>> = {
   '10m': 4_000,
@@ -16,7 +20,10 @@ const RANGE_POLL_MS: Readonly<Record<Range, number>> = {
   '24h': 30_000,
   '7d': 30_000,
 }
-/** Each poll makes the agent ask all hosts of the application. */
+/**
+ * The polling interval for an application's details. Every poll makes the agent query all of the
+ * application's hosts.
+ */
 const DETAILS_POLL_MS = 4_000
 const RETRY_MS = 2_000
 
@@ -25,7 +32,9 @@ interface Polled<E extends EndpointFor<'viewer'>> {
   readonly error?: string
 }
 
-/** Keeps `charts` and `failures` up to date for the place and the range that are shown. */
+/**
+ * Keeps `charts` and `failures` up to date for the pool and the time range that are currently shown.
+ */
 export function followCharts(): void {
   effect(() => {
     const query = { range: range.value, pool: openPool.value }
@@ -53,8 +62,8 @@ export function followDetails(): void {
 }
 
 /**
- * Polls an endpoint, and returns the newest response or error. The result is empty until the first poll
- * ends, and while `query` is undefined.
+ * A hook that polls an endpoint, and returns the latest response or error. The result is empty until
+ * the first poll has finished, and while `query` is undefined.
  */
 export function useResponse<E extends EndpointFor<'viewer'>>(
   endpoint: E,

@@ -1,4 +1,4 @@
-/** Keeps the live state of the page up to date. */
+/** Keeps the dashboard's live state up to date. */
 import { batch, effect } from '@preact/signals'
 import type { ReportEvent, TrafficHistory, TrafficSample } from '../../../cluster/api/index.ts'
 import {
@@ -19,16 +19,22 @@ import { AgentError, ask, parse, repeat, request } from './agent.ts'
 
 const RETRY_MS = 400
 /**
- * After this time without data, the page shows that contact is lost. The agent sends data at least every
- * two seconds.
+ * After this long without data, the dashboard shows that it has lost contact with the agent. The agent
+ * sends data at least every two seconds.
  */
 const SILENCE_MS_MAX = 3_000
-/** The time without data after which the stream is given up, because the connection itself may be dead. */
+/**
+ * After this long without data, the stream is aborted and reopened, because the connection itself may
+ * be dead.
+ */
 const GIVE_UP_MS = 10_000
 const HIDDEN_POLL_MS = 5_000
 const SECONDS_MAX = 600
 
-/** Follows the agent's event stream. A hidden tab polls instead, to keep its title up to date. */
+/**
+ * Subscribes to the agent's event stream. While the tab is hidden, it polls instead, so that the tab's
+ * title stays up to date.
+ */
 export function followAgent(): void {
   effect(() => {
     if (login.value === undefined) return undefined
@@ -61,7 +67,7 @@ async function readStream(ended: AbortSignal): Promise<never> {
   try {
     const { body } = await request('/v1/stream', { signal })
     const reader = body?.pipeThrough(new TextDecoderStream()).getReader()
-    // If this request fails, the charts begin with the next sample.
+    // A failure can be ignored, because the charts then simply start with the next sample.
     ask('GET /v1/traffic', {}, { signal }).then(takeHistory, () => {})
     for (let rest = ''; ; ) {
       const text = (await reader?.read())?.value

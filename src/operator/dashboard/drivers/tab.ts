@@ -1,4 +1,4 @@
-/** The browser's tab: its title, its icon, its colours, and whether somebody can see it. */
+/** Manages the browser tab's title, icon and color theme, and tracks whether the tab is visible. */
 import { effect } from '@preact/signals'
 import type { Status } from '../../../cluster/api/index.ts'
 import { liveSummary } from '../summary.ts'
@@ -6,7 +6,10 @@ import { isDark, isVisible, liveReport } from '../state.ts'
 
 const THEME = 'muster-theme'
 
-/** The tab's icon for each status. Each icon has its own shape, for colour-blind users. */
+/**
+ * The tab's icon for each status. The icons differ in shape, so that color-blind users can tell them
+ * apart.
+ */
 const ICONS: Record<Status, string> = {
   ok: '<circle cx="8" cy="8" r="6" fill="#3a86bf"/>',
   degraded: '<path d="M8 1l8 14H0z" fill="#e08a1e"/>',
@@ -15,7 +18,7 @@ const ICONS: Record<Status, string> = {
   unknown: '<circle cx="8" cy="8" r="5.5" fill="none" stroke="#888" stroke-width="2"/>',
 }
 
-/** Keeps `isVisible`, the colour theme, and the tab's title and icon up to date. */
+/** Keeps `isVisible`, the color theme, and the tab's title and icon up to date. */
 export function followTab(): void {
   const look = () => (isVisible.value = !document.hidden)
   document.addEventListener('visibilitychange', look)

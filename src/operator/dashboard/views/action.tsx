@@ -8,7 +8,10 @@ import { sentence } from '../words.ts'
 import { Command } from './text.tsx'
 
 interface Props extends ReportAction {
-  /** The message after a success. Needed only if the page does not show the result. */
+  /**
+   * The message to show once the action has succeeded. Only needed if the result isn't otherwise
+   * visible on the dashboard.
+   */
   readonly done?: string
   /**
    * If true, the operator must enter a reason before the action runs. If the agent then refuses the
@@ -20,7 +23,9 @@ interface Props extends ReportAction {
 /** Shows a button for an action, and the equivalent CLI command. Viewers see only the command. */
 export function Action({ label, command = '', method, path, done = '', takesReason = false }: Props) {
   const state = useSignal<{ path?: string; text?: string; status?: number; isAsking?: boolean }>({})
-  const running = useSignal('') // the button can get another action before the response comes
+  // Holds the path of the running action, because the button may be given a different action before the
+  // response arrives.
+  const running = useSignal('')
   const button = useRef<HTMLButtonElement>(null)
   if (!isLive.value) return null
   const { text, status, isAsking } = state.value.path === path ? state.value : {}
@@ -76,8 +81,8 @@ interface FormProps {
 }
 
 /**
- * The form that confirms an action. To force a refused action, the operator must type a reason again. So
- * pressing Enter twice forces nothing.
+ * The form that confirms an action. To force a refused action, the operator must type a reason again,
+ * so that pressing Enter twice can't force it by accident.
  */
 function Form({ label, command, needsReason, run }: FormProps) {
   const typed = useSignal('')

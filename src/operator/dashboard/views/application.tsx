@@ -1,4 +1,7 @@
-/** The parts that only an application's page has: its services, its log, its deploys, its resources and its volumes. */
+/**
+ * The sections that appear only in an application's view: its services, log, deploys, resource usage
+ * and volumes.
+ */
 import { useSignal } from '@preact/signals'
 import { formatBytes } from '../../../base/tools/format.ts'
 import type {
@@ -161,7 +164,10 @@ function Runs(schedule: ScheduleReport) {
   )
 }
 
-/** Shows the log of one service on one host. It begins with a replica that is not ready, or else with the open pool. */
+/**
+ * Shows the log of one service on one host. Initially it selects a replica that is not ready or a
+ * scheduled run that failed. If there is none, it selects a replica of the open pool.
+ */
 function ServiceLog({ name: application, services, summary }: ApplicationStatus) {
   const all = services.flatMap(({ name, pool, replicas, schedule }) =>
     (schedule?.last ? [schedule.last] : replicas)

@@ -1,4 +1,4 @@
-/** The card of one server. */
+/** The card that shows the details of one server, with its buttons and its log. */
 import { computed, effect, signal } from '@preact/signals'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { HostReport, ReportContainer, ReportServer } from '../../../cluster/api/index.ts'
@@ -22,7 +22,8 @@ interface Subject {
 
 const HOST_POLL_MS = 3_000
 /**
- * Matches wide screens. On narrower screens, the card covers the page. page.css has the same breakpoint.
+ * Matches wide screens. On narrower screens, the card covers the whole page. `page.css` uses the same
+ * breakpoint.
  */
 const WIDE = matchMedia('(min-width: 1201px)')
 const isWide = signal(WIDE.matches)
@@ -39,7 +40,7 @@ export const openServer = computed((): Subject | undefined => {
   const all = report.value?.pools.flatMap(({ name, servers }) =>
     servers.map(server => ({ server, pool: name })),
   )
-  // With `port: auto`, a restart changes the end of the id.
+  // Compare the IDs without their ports, because with `port: auto` a restart changes the port.
   const similar = all?.filter(({ server }) => withoutPort(server.id) === withoutPort(id))
   return similar?.length === 1 ? similar[0] : similar?.find(({ server }) => server.id === id)
 })
@@ -47,12 +48,13 @@ export const openId = computed(() => openServer.value?.server.id)
 
 const worst = computed(() => {
   const { application, pool, view } = place.value
-  // The card stands beside the traffic map of the front page.
+  // Only open a card automatically on the front page, where it appears next to the traffic map.
   if (hasManyPools.value || (application ?? pool ?? view) !== undefined) return undefined
   const { status, alert } = liveSummary.value
   return status === 'ok' ? undefined : alert?.labels.server
 })
-// The worst server's card opens by itself. It replaces no other card: somebody may be about to click.
+// On wide screens, automatically open the card of the server that the main alert is about. Never
+// replace a card that is already open, because the user may be about to click in it.
 effect(() => {
   if (!isWide.value && opener === undefined) opened.value = undefined
   if (!isWide.value || worst.value === undefined || openServer.peek()) return
@@ -115,8 +117,8 @@ export function Card({ server, pool }: Subject) {
 }
 
 /**
- * Shows the parts of the card that only the live page has: buttons, resources and log. Most of their
- * data comes from the agent on the server's host.
+ * Shows the parts of the card that exist only in the live view: the buttons, resource usage and log.
+ * Most of their data comes from the agent on the server's host.
  */
 function LiveParts({ server, pool }: Subject) {
   const node = server.unreachable === undefined ? server.member : undefined
@@ -178,7 +180,8 @@ function LiveParts({ server, pool }: Subject) {
 function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
   const pathInPool = toRawRequest('POST /v1/drain', { server: name, pool }).path
   const undoInPool = report.value?.jobs.find(({ stop }) => stop?.path === pathInPool)?.stop
-  if (state === 'drained' && undoInPool) return <Action {...undoInPool} /> // drains in other pools stay
+  // Undo only this pool's drain, and keep the drains in other pools.
+  if (state === 'drained' && undoInPool) return <Action {...undoInPool} />
   if (state === 'drained')
     return (
       <Action
@@ -188,7 +191,7 @@ function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
         path={toRawRequest('DELETE /v1/drain', { server: name }).path}
       />
     )
-  if (isCutOff) return null // the fault is here, and a drain would not reach the other hosts
+  if (isCutOff) return null // This host is the one that is cut off, so a drain would not reach the other hosts.
   const pools =
     report.value?.pools.filter(({ servers }) => servers.some(server => server.name === name)) ?? []
   return (
@@ -203,8 +206,8 @@ function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
 }
 
 /**
- * Shows the Docker commands for a container's log and restart. Muster did not start the container, so it
- * has no buttons for these.
+ * Shows the Docker commands that print a container's log and restart it. The card has no buttons for
+ * these actions, because Muster did not start the container.
  */
 function EngineCommands({ name, host }: ReportContainer) {
   return (

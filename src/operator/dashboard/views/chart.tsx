@@ -1,5 +1,6 @@
 /**
- * A chart over time. The user picks a time by mouse, touch or arrow keys, and all charts mark that time.
+ * A time series chart. The user selects a time with the mouse, by touch or with the arrow keys, and all
+ * charts then mark that time.
  */
 import { computed, signal } from '@preact/signals'
 import type { MetricPoint } from '../../../cluster/api/index.ts'
@@ -11,7 +12,7 @@ export type ChartLine = 'requests' | 'clientErrors' | 'failed' | 'waiting' | 'me
 
 interface Props {
   readonly title: string
-  /** The first line is the main one. */
+  /** The metrics to draw. The first is the chart's main line. */
   readonly lines: readonly ChartLine[]
   readonly format: (value: number) => string
   /**
@@ -24,13 +25,13 @@ interface Props {
 /** The size of the SVG `viewBox`. */
 const [WIDTH, HEIGHT] = [1000, 100]
 
-/** The time that somebody points at. */
+/** The time that the user has selected in a chart. */
 const pointedMs = signal<number>()
 for (const choice of [place, range]) choice.subscribe(() => (pointedMs.value = undefined))
 
 /**
- * The times at the chart's left and right edge. If there are less than ten minutes of data, the range
- * `10m` shrinks, so that the data fills the width.
+ * The times at the chart's left and right edges. If there are less than ten minutes of data, the `10m`
+ * range is shortened so that the data fills the width.
  */
 const span = computed(() => {
   const { fromMs = 0, untilMs = 1, range, series } = charts.value.response ?? {}
@@ -38,7 +39,10 @@ const span = computed(() => {
   return { fromMs: Math.max(fromMs, Math.min(firstMs, untilMs - MINUTE_MS)), untilMs }
 })
 
-/** The data point under the pointer or the slider, and its time as text. `point` is undefined in a gap of the data. */
+/**
+ * The data point that is selected with the pointer or the time slider, and its formatted time. `point`
+ * is undefined if there is no data for that time.
+ */
 export const pointed = computed(() => {
   const [atMs, series] = [pointedMs.value ?? past.value?.atMs, charts.value.response?.series]
   if (atMs === undefined || series === undefined) return undefined
@@ -47,8 +51,8 @@ export const pointed = computed(() => {
 })
 
 /**
- * Draws a chart. The y-axis begins at 0, so that noise looks small. A dotted line marks the start of the
- * headline's alert. A dashed line marks each deploy of the open application.
+ * Draws a chart. The y-axis starts at 0, so that noise looks small. A dotted line marks when the alert
+ * in the headline began, and a dashed line marks each deploy of the open application.
  */
 export function Chart({ title, lines, format, tone }: Props) {
   const { points = [], stepMs = 1 } = charts.value.response?.series ?? {}
@@ -87,7 +91,8 @@ export function Chart({ title, lines, format, tone }: Props) {
       ({ atMs, [main]: value = 0 }) =>
         `M${xOf(atMs)} ${HEIGHT}V${yOf(value)}H${Math.min(WIDTH, xOf(atMs + stepMs))}V${HEIGHT}z`,
     )
-  // In the first minutes, two labels without seconds could be the same.
+  // Show seconds if the chart covers less than five minutes, because two labels could otherwise be
+  // identical.
   const label = (atMs: number) =>
     hasDays() ? moment(atMs, true) : clock(atMs).slice(0, untilMs - fromMs < 5 * MINUTE_MS ? 8 : 5)
   return (
@@ -153,6 +158,7 @@ export function Chart({ title, lines, format, tone }: Props) {
   )
 }
 
+/** Returns true if the chart covers more than half a day, so that its labels need dates. */
 function hasDays(): boolean {
   return span.value.untilMs - span.value.fromMs > DAY_MS / 2
 }
@@ -161,7 +167,10 @@ function within(atMs: number): number {
   return Math.round(Math.min(span.value.untilMs - 1, Math.max(span.value.fromMs, atMs)))
 }
 
-/** Splits the points into unbroken runs. A run ends at each time step that has no value for `line`. */
+/**
+ * Splits the points into runs of consecutive points. A run ends at each time step that has no value for
+ * `line`.
+ */
 function runsIn(points: readonly MetricPoint[], line: ChartLine, stepMs: number): MetricPoint[][] {
   const runs: MetricPoint[][] = []
   for (const point of points.filter(point => point[line] !== undefined)) {
@@ -173,8 +182,8 @@ function runsIn(points: readonly MetricPoint[], line: ChartLine, stepMs: number)
 }
 
 /**
- * Returns the time spans without data. The newest two steps are no gap, because their data may still
- * come.
+ * Returns the time spans that have no data. The latest two time steps don't count as a gap, because
+ * their data may still arrive.
  */
 function gapsIn(points: readonly MetricPoint[], stepMs: number): (readonly [number, number])[] {
   const { fromMs, untilMs } = span.value
@@ -184,7 +193,7 @@ function gapsIn(points: readonly MetricPoint[], stepMs: number): (readonly [numb
     .filter(([from, to]) => to - from >= stepMs)
 }
 
-/** Returns the next round number, such as 150, 200 or 300. */
+/** Rounds `value` up to a round number, such as 150, 200 or 300. */
 function roundUp(value: number): number {
   if (value <= 1) return 1
   const unit = 10 ** Math.floor(Math.log10(value))

@@ -1,4 +1,7 @@
-/** The table with one row for each application, and for each pool without one. */
+/**
+ * The table with one row for each application, and one for each pool that doesn't belong to an
+ * application.
+ */
 import type { ReportDeploy } from '../../../cluster/api/index.ts'
 import { countsOf, deployOrigin, deployTitle } from '../../../cluster/api/application-text.ts'
 import { alertHeadline, summaryWith } from '../../../cluster/api/summary.ts'
@@ -13,7 +16,7 @@ import { Time } from './pool.tsx'
 const DOTS_MAX = 10
 const DOMAINS_SHOWN = 2
 const ELSEWHERE_SHOWN = 4
-/** Matches the domains that a browser can open. A name with `*` is not one. */
+/** Matches the URLs that a browser can open. A wildcard domain doesn't match. */
 const URL_PATTERN = /^https?:\/\/[\w.-]+(:\d+)?(\/[\w./-]*)?$/
 const STATUS_CLASSES = { outage: 'hurt', degraded: 'look', unknown: '', ok: '' }
 
@@ -75,7 +78,8 @@ function Row({ entry }: { entry: Entry }) {
   const tone = STATUS_CLASSES[status]
   const isOpen = entry === openEntry.value
   const { requests, failed, clientErrors, times } = countsOf(sample.value?.recent, scope.pools) ?? {}
-  // The report of a past time has the releases of today.
+  // Hide the releases when a past time is shown, because the report for a past time contains the
+  // current releases.
   const { active, newer } = (past.value ? undefined : application) ?? {}
   const worst = tone && !isOpen ? summaryWith(alerts, undefined).alert : undefined
   return (
@@ -151,7 +155,10 @@ function Release({ deploy }: { deploy: ReportDeploy }) {
   )
 }
 
-/** Says what runs without a release. */
+/**
+ * Describes what an entry is running if it has no active release, for example the images of its
+ * containers.
+ */
 function Source({ entry: { application, pools } }: { entry: Entry }) {
   const images = [
     ...new Set(

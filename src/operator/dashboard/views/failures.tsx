@@ -1,4 +1,4 @@
-/** The requests that have failed, with their status, path and server, and those that were slow. */
+/** The tables of failed requests, with their status, path and server, and of slow requests. */
 import type { FailedRequests, FailureList } from '../../../cluster/api/index.ts'
 import { formatCount } from '../../../base/tools/format.ts'
 import { failedInRange, nameOf, openPool, titleOf } from '../pools.ts'
@@ -12,10 +12,10 @@ const SERVERS_NAMED = 4
 /** A failure's status is highlighted for this long after its last occurrence. */
 const NEW_MS = 15_000
 
-/** Failed requests that differ only in their server. */
+/** A group of failed requests that differ only in their server. */
 type Kind = Omit<FailedRequests, 'server'> & { readonly servers: readonly string[] }
 
-/** Shows the tables of failed and of slow requests, for the open pool or else for all pools. */
+/** Shows the tables of failed and slow requests for the open pool, or for all pools if none is open. */
 export function Failures() {
   if (past.value) return null
   const { response, error } = failures.value
@@ -134,7 +134,7 @@ function serversText(names: readonly string[]): string {
   return names.length === 0 ? 'none' : `${names.slice(0, SERVERS_NAMED).join(', ')}${more}`
 }
 
-/** Merges failed requests that differ only in their server. The most frequent kind comes first. */
+/** Groups the failed requests that differ only in their server. The most frequent group comes first. */
 function kindsOf(list: FailureList): Kind[] {
   const kinds = new Map<string, Kind>()
   for (const { server, ...failed } of list.requests) {

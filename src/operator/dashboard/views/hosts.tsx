@@ -1,4 +1,4 @@
-/** Shows the hosts, shared addresses, providers and log sinks. */
+/** Shows the hosts, virtual IPs, providers and log sinks. */
 import type { ReportAddress, ReportProvider, SinkReport } from '../../../cluster/api/index.ts'
 import { formatCount } from '../../../base/tools/format.ts'
 import { useResponse } from '../drivers/polling.ts'
@@ -15,7 +15,7 @@ const HOSTS_SHOWN = 30
 const PROVIDERS_SHOWN = 6
 const SINKS_SHOWN = 4
 
-/** Lists the members. Those that have failed are first. */
+/** Lists the members of the cluster, with the failed members first. */
 export function Hosts() {
   const { response, error } = useResponse('GET /v1/hosts', past.value ? undefined : {}, HOSTS_POLL_MS)
   const found = (response?.hosts ?? [])
@@ -58,7 +58,7 @@ export function Hosts() {
   )
 }
 
-/** Lists the sources of servers. Those with a problem are first. */
+/** Lists the service discovery providers. Providers that have a problem come first. */
 export function Providers({ providers }: { providers: readonly ReportProvider[] }) {
   const found = providers
     .filter(({ name, list, pool }) => isFound(name, list, pool))
@@ -85,7 +85,7 @@ export function Providers({ providers }: { providers: readonly ReportProvider[] 
   )
 }
 
-/** Shows which balancer holds each shared address, and which balancers could take it over. */
+/** Shows which load balancer holds each virtual IP, and which load balancers could take it over. */
 export function SharedAddresses({ addresses }: { addresses: readonly ReportAddress[] }) {
   if (addresses.length === 0) return null
   return (
@@ -113,9 +113,12 @@ export function SharedAddresses({ addresses }: { addresses: readonly ReportAddre
   )
 }
 
-/** Shows how far each sink of `log.ship` is behind on each host. The worst is first. */
+/**
+ * Shows how far each log sink in `log.ship` is behind on each host. Sinks that need attention come
+ * first, followed by those that are furthest behind.
+ */
 export function Sinks({ sinks }: { sinks: readonly SinkReport[] }) {
-  // Less than a second does not count, or the lines would change places all the time.
+  // Compare whole seconds, so that small differences don't keep reordering the rows.
   const seconds = ({ behindMs }: SinkReport) => Math.floor(behindMs / 1_000)
   const found = sinks
     .filter(({ sink, host }) => isFound(sink, host))

@@ -1,4 +1,4 @@
-/** The lists of running jobs, of the last changes, of labels without effect, and of the routes. */
+/** The lists of running jobs, recent changes, container labels that have no effect, and routes. */
 import { useSignal } from '@preact/signals'
 import type { HealthReport, ReportChange, ReportJob, ReportRoute } from '../../../cluster/api/index.ts'
 import { formatDuration } from '../../../base/tools/format.ts'
@@ -14,11 +14,12 @@ const CHANGES_SHOWN = 5
 const ROUTES_SHOWN = 8
 const LABELS_SHOWN = 3
 /**
- * A certificate is highlighted from this long before it expires. `muster doctor` uses the same limit.
+ * A certificate is highlighted when it expires in less than this time. `muster doctor` uses the same
+ * limit.
  */
 const CERTIFICATE_WARNING_MS = 14 * DAY_MS
 
-/** Lists the drains, restarts and deploys that run. */
+/** Lists the drains, restarts and deploys that are in progress. */
 export function Jobs({ jobs }: { jobs: readonly ReportJob[] }) {
   return (
     <section class="jobs">
@@ -36,7 +37,7 @@ export function Jobs({ jobs }: { jobs: readonly ReportJob[] }) {
   )
 }
 
-/** Lists the last changes that match the search term. */
+/** Lists the recent changes that match the search term. */
 export function Changes({ changes }: { changes: readonly ReportChange[] }) {
   const found = changes.filter(({ what, why, who }) => isFound(what, why, who))
   const [first, more] = useFirst(found, CHANGES_SHOWN)
@@ -73,7 +74,8 @@ export function Changes({ changes }: { changes: readonly ReportChange[] }) {
 }
 
 /**
- * Lists problems with labels: first the containers that got no route, then the labels without effect.
+ * Lists problems with container labels: first the containers that got no route, then the labels that
+ * have no effect.
  */
 export function Labels({ report: { refusals = [], pools } }: { report: HealthReport }) {
   const pool = openPool.value
@@ -177,7 +179,11 @@ function Certificate({ endMs }: { endMs: number | undefined }) {
   )
 }
 
-/** Returns the first items of a list, and a button that shows the others. */
+/**
+ * A hook that shortens a list to its first `count` items.
+ * @returns the items to show, and a button that toggles between the short and the full list. The button
+ *   is `false` if the list is short enough already.
+ */
 export function useFirst<T>(items: readonly T[], count: number) {
   const showsAll = useSignal(false)
   const button = items.length > count && (

@@ -1,4 +1,4 @@
-/** The raw facts on a server's card: its log, and the evidence of `muster why`. */
+/** The raw data on a server's card: the server's log, and the evidence from `muster why`. */
 import { useSignal } from '@preact/signals'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import type { LogLineReport, WhyEvidence, WhyFact } from '../../../cluster/api/index.ts'
@@ -10,8 +10,8 @@ import { clock } from '../words.ts'
 const LINES_MAX = 60
 const PAUSE_MS = 500
 /**
- * The number of characters that are compared to find `errorLine` in the log. The agent shortens that
- * line, so only its start can match.
+ * The number of characters that are compared to find `errorLine` in the log. The agent truncates that
+ * line, so only its beginning can match.
  */
 const QUOTE_CHARACTERS = 60
 
@@ -34,7 +34,8 @@ export function Log({ node, service, startedAtMs, errorLine }: Props) {
         const page = await ask('GET /v1/logs', { node, service, ...from }, { signal })
         const kept = after === undefined ? [] : (lines.peek() ?? [])
         lines.value = [...kept, ...page.lines].slice(-LINES_MAX)
-        after = page.more ? undefined : page.next // skips ahead if the service writes faster
+        // If the service logs faster than we read, skip ahead to the latest lines.
+        after = page.more ? undefined : page.next
         problem.value = ''
       } catch (error) {
         if (!signal.aborted) problem.value = (error as Error).message
@@ -53,7 +54,8 @@ export function Log({ node, service, startedAtMs, errorLine }: Props) {
   const box = useRef<HTMLDivElement>(null)
   useLayoutEffect(() => {
     const mark = box.current?.querySelector('mark')
-    if (!box.current || !mark || box.current.matches(':hover, :focus')) return // somebody reads
+    // Don't scroll while the user is reading.
+    if (!box.current || !mark || box.current.matches(':hover, :focus')) return
     box.current.scrollTop += mark.getBoundingClientRect().top - box.current.getBoundingClientRect().top
   }, [lines.value, marked])
   return (

@@ -1,5 +1,6 @@
 /**
- * The traffic map. Bands show how requests flow from the addresses through the balancers to the servers.
+ * The traffic map, whose bands show how requests flow from the site's addresses through the load
+ * balancers to the servers.
  */
 import { type Signal, useSignal } from '@preact/signals'
 import { useLayoutEffect, useRef } from 'preact/hooks'
@@ -10,10 +11,13 @@ import { badClass } from '../summary.ts'
 import { amount } from '../words.ts'
 import { metricsOf, Pool } from './pool.tsx'
 
-/** The width of a traffic band at the highest recent request rate. It fits the balancer's box. */
+/**
+ * The width of a traffic band at the highest recent request rate. A band of this width fits into a load
+ * balancer's box.
+ */
 const BAND_PX = 50
 
-/** The ends of the bands, in pixels from the corner of the map. */
+/** The positions at which the bands start and end, in pixels from the top left corner of the map. */
 interface Places {
   readonly start: number
   readonly y: number
@@ -29,14 +33,16 @@ interface Box {
   readonly y: number
 }
 
-/** Draws the way of requests: addresses, balancers, pools. */
+/**
+ * Draws the path that requests take, from the site's addresses through the load balancers to the pools.
+ */
 export function TrafficMap({ report: { addresses, balancers, pools } }: { report: HealthReport }) {
   const map = useRef<HTMLElement>(null)
   const places = useSignal<Places | undefined>(undefined)
   useLayoutEffect(() => {
     const element = map.current as HTMLElement
     const observer = new ResizeObserver(() => (places.value = measure(element)))
-    observer.observe(element) // reports at once, too
+    observer.observe(element) // This also triggers the first measurement.
     return () => observer.disconnect()
   })
   const found = pools.filter(pool =>
@@ -81,7 +87,8 @@ export function Balancers({ balancers }: { balancers: readonly ReportBalancer[] 
 
 function Balancer({ name, problem, isDown, isOnly }: ReportBalancer & { isOnly: boolean }) {
   const requests = sample.value?.balancers[name]
-  // The numbers of a balancer are those of all its pools.
+  // A load balancer's metrics cover all of its pools, so they are hidden when only one of several pools
+  // is open.
   const isOfOthers = openPool.value !== undefined && report.value?.pools.length !== 1
   const waiting = isOnly && !isOfOthers ? (traffic.value?.total.waiting ?? 0) : 0
   const isMissing = sample.value?.missing?.some(other => other.name === name)
@@ -100,9 +107,9 @@ function Balancer({ name, problem, isDown, isOnly }: ReportBalancer & { isOnly: 
 }
 
 /**
- * Draws the traffic as bands. The width of a band shows the request rate, and the failed share has a
- * warning colour. Waiting requests widen only the bands that lead to the balancers. Each balancer is
- * drawn with its share of all requests.
+ * Draws the traffic as bands. The width of a band shows the request rate, and the share of failed
+ * requests has a warning color. Waiting requests widen only the bands that lead to the load balancers.
+ * Each load balancer's bands reflect its share of all requests.
  */
 function Bands({ places }: { places: Signal<Places | undefined> }) {
   if (places.value === undefined) return null
@@ -142,7 +149,8 @@ function Bands({ places }: { places: Signal<Places | undefined> }) {
       top += width
     }
   }
-  // The past has no sample, so a dotted line shows who was in traffic.
+  // There is no traffic sample for a past time, so draw dotted lines to the servers that were in
+  // rotation.
   const unmeasured = rows.filter(
     ({ ids }) => past.value && !isDown.value && ids.some(id => readyIds.value.has(id)),
   )
@@ -155,6 +163,10 @@ function Bands({ places }: { places: Signal<Places | undefined> }) {
   )
 }
 
+/**
+ * Returns each load balancer's share of all requests, from 0 to 1. Returns `[1]` if there are no
+ * requests.
+ */
 function sharesOfBalancers(): number[] {
   const rates = report.value?.balancers.map(({ name }) => sample.value?.balancers[name] ?? 0) ?? []
   const sum = rates.reduce((total, rate) => total + rate, 0)

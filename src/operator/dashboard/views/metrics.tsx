@@ -18,7 +18,8 @@ const rate = (value: number): [string, string] => [amount(value), '/s']
 const count = (value: number): [string, string] => [amount(value), '']
 
 /**
- * Shows the current traffic metrics. While the user points at a chart, shows the values at that time.
+ * Shows the current traffic metrics. While the user points at a chart, it shows the values at the
+ * selected time instead.
  */
 export function Metrics() {
   const pool = openPool.value
@@ -72,7 +73,8 @@ export function Metrics() {
 }
 
 /**
- * Shows which pool and which balancers the metrics cover, which data is missing, and the range buttons.
+ * Shows the header of the metrics: which pool and load balancers they cover, which data is missing, and
+ * the buttons for the time range.
  */
 function Heading() {
   const { application, pools = [] } = openEntry.value?.scope ?? {}
@@ -137,7 +139,10 @@ interface MetricProps {
   readonly lines: readonly ChartLine[]
   readonly value: number | undefined
   readonly parts: (value: number) => [number: string, unit: string]
-  /** True for a metric that should be 0, such as failed requests. Other values get a warning colour. */
+  /**
+   * True for a metric that should be 0, such as failed requests. A nonzero value is then shown in a
+   * warning color.
+   */
   readonly isBad?: boolean
   /** Extra text that is shown beside the time while the user points at the chart. */
   readonly more?: string | undefined
@@ -183,8 +188,8 @@ function waitingText(): string {
 }
 
 /**
- * Appends the measured period to a text, as in `none in 10 min`. If the data has gaps, that period is
- * shorter than the chosen range.
+ * Appends the measured period to `text`, as in `none in 10 min`. If the data has gaps, that period is
+ * shorter than the selected range.
  */
 function inRange(text: string): string {
   const { response } = charts.value

@@ -74,7 +74,10 @@ function Body({ report }: { report: HealthReport }) {
   )
 }
 
-/** Returns the parts below the list of applications. A few pools leave room for the traffic map. */
+/**
+ * Returns the main column and the side column that appear below the list of applications. The traffic
+ * map is included only if there are few pools.
+ */
 function frontParts(report: HealthReport) {
   return [
     <>
@@ -143,7 +146,8 @@ function WithoutKey() {
 function Top() {
   const { name = 'Muster', colour, node, hears } = report.value ?? liveReport.value ?? {}
   const isKnown = past.value ? report.value !== undefined : contact.value === 'live'
-  // A host counts as heard until gossip calls it failed. So "hears all hosts" could be untrue for some seconds.
+  // Mention reachability only if hosts are missing. A host counts as reachable until gossip declares it
+  // failed, so a claim that all hosts are reachable could be wrong for several seconds.
   const missing =
     isKnown && hears && hears.alive < hears.all
       ? `, which can reach ${hears.alive} of ${hears.all} hosts`
@@ -175,7 +179,10 @@ function Top() {
   )
 }
 
-/** Filters all lists. Enter opens the first application or server that is found. Also owns the keys `/` and Esc. */
+/**
+ * The search box, which filters all lists. Pressing Enter opens the first matching application or
+ * server. This component also handles the `/` and Esc shortcuts.
+ */
 function Search() {
   const input = useRef<HTMLInputElement>(null)
   useEffect(() => {

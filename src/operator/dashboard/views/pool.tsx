@@ -17,8 +17,8 @@ import { openCard, openId } from './card.tsx'
 import { Mark, shapeOf } from './mark.tsx'
 
 /**
- * The maximum number of server rows of a pool, in each view. In a larger pool, only the servers that
- * need attention or take no traffic get a row. The other servers are shown as dots.
+ * The maximum number of server rows per pool in each view. In a larger pool, only the servers that need
+ * attention or are out of rotation get a row, and the others are shown as dots.
  */
 const ROWS_MAX = { overview: 6, pool: 16 }
 
@@ -52,7 +52,7 @@ export function Pool({ pool }: { pool: ReportPool }) {
   )
 }
 
-/** Returns the unusual servers: first those that need attention, then others that take no traffic. */
+/** Returns the servers that need attention, followed by the other servers that are out of rotation. */
 function unusualOf(servers: readonly ReportServer[]): ReportServer[] {
   return [
     ...servers.filter(({ id, needsLook }) => needsLook || isFailing(id)),
@@ -60,7 +60,10 @@ function unusualOf(servers: readonly ReportServer[]): ReportServer[] {
   ]
 }
 
-/** Draws the services with `scale` that are in no pool of this balancer. An application's page has its own. */
+/**
+ * Shows the services that have a `scale` setting but are not in any pool of this load balancer. An
+ * application's services appear only in that application's view.
+ */
 export function Workers({
   report: { scale = [], pools, applications = [] },
 }: {
@@ -88,8 +91,8 @@ export function Workers({
 }
 
 /**
- * Shows the number of replicas, the reason for that number, and their hosts. Removes `title` from the
- * start of the sentence, because the page already shows it.
+ * Shows the number of replicas, the reason for that number, and the hosts that run them. `title` is
+ * removed from the start of the sentence, because the heading already shows it.
  */
 function Replicas({ report: { sentence, hosts }, title }: { report: ScaleReport; title: string }) {
   return (
@@ -100,7 +103,9 @@ function Replicas({ report: { sentence, hosts }, title }: { report: ScaleReport;
   )
 }
 
-/** Adds up the traffic of servers. Undefined if none of them was measured. */
+/**
+ * Returns the combined traffic metrics of the given servers, or undefined if none of them was measured.
+ */
 export function metricsOf(ids: readonly string[]): Omit<TrafficMetrics, 'waiting'> | undefined {
   const all = ids.flatMap(id => traffic.value?.servers?.[id] ?? [])
   if (all.length <= 1) return all[0]

@@ -12,9 +12,15 @@ import { Command, Text } from './text.tsx'
 
 type PlainAlert = ReturnType<typeof plainAlert>
 
-/** The number of alerts that are shown. More are folded, so that the rest of the page stays in sight. */
+/**
+ * The number of alerts that are shown initially. Further alerts are collapsed, so that the rest of the
+ * page stays visible.
+ */
 const ALERTS_SHOWN = 3
-/** The length limit for each half of the headline: the count, and the alert. */
+/**
+ * The maximum length of each half of the headline. The first half gives the request count, and the
+ * second half the alert.
+ */
 const HALF_CHARACTERS_MAX = 200
 const SHAPES = { info: 'change', warning: 'look', critical: 'out' } as const
 
@@ -34,7 +40,7 @@ export function Summary() {
     <>
       <section class={`summary ${status}`}>
         {past.value?.report && <p class="then">At {clock(past.value.atMs, nowMs.peek())}:</p>}
-        {/* The counts change each second, so only the alert is read out. */}
+        {/* Screen readers announce only the alert, because the counts change every second. */}
         <h1>
           <span>
             <Text text={counts} />
@@ -55,7 +61,10 @@ export function Summary() {
   )
 }
 
-/** Lists the alerts that the headline does not name, and that no other alert explains. Only an application's page has those for information. */
+/**
+ * Lists the alerts other than the one in the headline, except those that are inhibited by another
+ * alert. Alerts with the severity `info` appear only in the view of an application or pool.
+ */
 function OtherAlerts({ named }: { named: Alert | undefined }) {
   const all = (openEntry.value ?? report.value)?.alerts ?? []
   const [shown, more] = useFirst(

@@ -1,11 +1,14 @@
-/** Texts that break lines only at good places. */
+/** Components that control where lines may break in text. */
 
-/** Matches a word with a hyphen, such as `web-1`, and a number with its unit, such as `2 s`. */
+/**
+ * Matches text that must stay on one line: a word with a hyphen, such as `web-1`, or a number with its
+ * unit, such as `2 s`.
+ */
 const UNBROKEN = /(?<!\S)(\S{1,20}-\S{1,20}|-\w{1,20}|\S{0,9}\d (?:ms|s|m|min|h|d)[.,;:)]*)(?!\S)/
 
-/** Shows a text, and keeps the parts together that a line break would make hard to read. */
+/** Shows text without allowing line breaks inside hyphenated words or between a number and its unit. */
 export function Text({ text }: { text: string }) {
-  const parts = text.split(UNBROKEN) // every second part is a match
+  const parts = text.split(UNBROKEN) // The parts at odd indexes are the matches.
   return <>{parts.map((part, index) => (index % 2 === 0 ? part : <Whole key={index} text={part} />))}</>
 }
 

@@ -1,4 +1,7 @@
-/** The last hour, with a slider to look back. It is in the top line, where it covers nothing. */
+/**
+ * A timeline of the last hour, with a slider for selecting a past time. It is placed in the top bar so
+ * that it doesn't cover any content.
+ */
 import { computed } from '@preact/signals'
 import { contact, HOUR_MS, hour, liveReport, MINUTE_MS, nowMs, seconds, wantedMs } from '../state.ts'
 import { clock } from '../words.ts'
@@ -6,20 +9,26 @@ import { SHAPES } from './mark.tsx'
 
 const HEIGHT = 26
 /**
- * Shorter time spans for the slider, which normally covers an hour. They are used while the history is
- * still short. Otherwise the whole history would be one small spot.
+ * Shorter time spans for the slider, which normally covers an hour. They are used while there is little
+ * history, which would otherwise be squeezed into one small spot.
  */
 const SCALES = [
   { spanMs: 5 * MINUTE_MS, tickMs: MINUTE_MS },
   { spanMs: 20 * MINUTE_MS, tickMs: 5 * MINUTE_MS },
 ]
 const WHOLE = { spanMs: HOUR_MS, tickMs: 10 * MINUTE_MS }
-/** The minimum distance between two marks of changes, as a share of the slider's width. */
+/** The minimum distance between two change markers, as a fraction of the slider's width. */
 const MARK_SHARE = innerWidth < 760 ? 0.06 : 0.03
-/** Samples that are this far apart are drawn with a gap between them, because no agent ran then. */
+/**
+ * Samples that are at least this far apart are drawn with a gap between them, because no agent was
+ * running during that time.
+ */
 const GAP_MS = 30_000
 
-/** The time at the right edge. It is rounded, so that the picture moves only every ten seconds. */
+/**
+ * The time at the right edge of the timeline. It is rounded so that the graph moves only every ten
+ * seconds.
+ */
 const endMs = computed(() => Math.ceil(nowMs.value / 10_000) * 10_000)
 const scale = computed(() => {
   const oldest = [hour.value[0], liveReport.value?.changes.at(-1)].map(
@@ -28,7 +37,7 @@ const scale = computed(() => {
   return SCALES.find(({ spanMs }) => endMs.value - Math.min(...oldest) < spanMs) ?? WHOLE
 })
 
-/** Lets the user choose an earlier time for the whole page. */
+/** Lets the user select a past time, which the whole dashboard then shows. */
 export function Timeline() {
   const atMs = wantedMs.value
   const time = clock(atMs ?? nowMs.value, nowMs.value)
@@ -69,7 +78,8 @@ function Picture() {
   const top = 1.9 * Math.max(1, ...hour.value.map(({ requests }) => requests))
   const newest = seconds.peek().slice(-1)
   const points = [...hour.value, ...newest.map(point => ({ ...point, atMs: endMs.value }))]
-  // One unit is a second. Each step of ten seconds begins at the height of the one before it.
+  // One unit on the x-axis is one second. Each ten-second segment starts at the height at which the
+  // previous segment ended.
   const area = (name: 'requests' | 'failed') => {
     const yOf = (value: number) => (HEIGHT - (value && Math.max(2, (HEIGHT * value) / top))).toFixed(1)
     const steps = points.map((point, index) => {

@@ -16,7 +16,7 @@ const ADDRESS = {
 }
 const TWO = { code: 'vip-two-active', ip, active: ['lb-1', 'lb-2'], agoMs: 0 } as const
 const BREAKS = { code: 'vip-move-breaks', balancer: 'lb-2', obstacle: 'no-nft' } as const
-/** Each problem, and the help that its sentence must give. */
+/** Each problem, paired with the advice that its alert must contain. */
 const PROBLEMS: readonly (readonly [AddressProblem, string])[] = [
   [TWO, `arping -c 2 ${ip}`],
   [{ code: 'vip-none-active', ip }, `arping -c 2 ${ip}`],

@@ -1,6 +1,6 @@
 /**
- * Finds the shared addresses and their problems for `muster why`, when it is asked about such an address
- * or about one of its balancers.
+ * Finds the virtual IPs and their problems when `muster why` is asked about a virtual IP or about one
+ * of its load balancers.
  */
 import type { AddressReport } from '../../../cluster/api/index.ts'
 import { ipFromBytes, ipToBytes } from '../../../base/tools/index.ts'
@@ -8,8 +8,8 @@ import type { AddressProblem } from '../../../balancer/vip/index.ts'
 import type { Facts, RaisedAlert } from './facts.ts'
 
 /**
- * Returns the shared addresses that match the search term, by their IP address or by the name of one of
- * their balancers. Returns all addresses if there is no search term.
+ * Returns the virtual IPs that match the search term, either by address or by the name of one of their
+ * load balancers. Returns all virtual IPs if there is no search term.
  */
 export function addressesIn({ addresses, searchTerm }: Facts): readonly AddressReport[] {
   if (searchTerm === undefined) return addresses
@@ -21,7 +21,10 @@ export function addressesIn({ addresses, searchTerm }: Facts): readonly AddressR
   )
 }
 
-/** Returns the problems that concern an address. A node that is not a balancer sees only the number of active balancers. */
+/**
+ * Returns the problems that affect a virtual IP. A host that is not a load balancer can only detect
+ * that no load balancer is active, or that several are.
+ */
 export function problemsOf({ ip, active }: AddressReport, facts: Facts): AddressProblem[] {
   const known = facts.raised.filter(isAddressAlert)
   if (facts.balancer !== undefined)

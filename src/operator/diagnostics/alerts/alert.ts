@@ -1,4 +1,7 @@
-/** Makes an `Alert` from a condition and its `AlertType`, and converts it for other agents. */
+/**
+ * Creates an `Alert` from a condition and its `AlertType`, and converts alerts to and from the form
+ * that agents exchange.
+ */
 import type { Alert } from '../../../cluster/api/index.ts'
 import {
   type AlertType,
@@ -20,12 +23,14 @@ import type { Facts } from './facts.ts'
 import { EXPLAINED, withHostConditions } from './host-conditions.ts'
 import { ALERT_TYPES, type Condition } from './rules/table.ts'
 
-/** An alert whose condition holds. It fires after `forMs`. */
+/**
+ * An alert whose condition is currently true. It fires once the condition has been true for `forMs`.
+ */
 export interface ActiveAlert extends Alert {
   readonly forMs?: number | undefined
-  /** Undefined for an alert of another agent. */
+  /** Undefined if the alert came from another agent. */
   readonly topic?: Topic | undefined
-  /** The member that it is about, or that has reported it. */
+  /** The member that the alert is about, or the member that reported it. */
   readonly host?: string | undefined
 }
 
@@ -40,7 +45,7 @@ export function makeAlert(condition: Condition, facts: Facts): ActiveAlert {
     'facts' in condition && topic !== 'pool' && topic !== 'replicas' ? condition : undefined
   const severity = valueFor(type.severity, fields)
   const pools = poolsFor(condition, topic, subject)
-  // All applications of a host share its disk.
+  // A disk problem affects every application on the host, because they share the disk.
   const sharing = [UNWRITABLE_DISK.code, 'disk-low'].includes(code)
     ? facts.services.map(({ name }) => name)
     : []
@@ -51,7 +56,8 @@ export function makeAlert(condition: Condition, facts: Facts): ActiveAlert {
       : 'application' in condition
         ? [condition.application]
         : names.map(applicationOf)
-  // A server keeps its id when its fault changes, for example when it hangs and then its host fails.
+  // All faults of a server use the same alert ID, so that the ID stays the same when the fault changes,
+  // for example when the server hangs and then its host fails.
   const kind = about !== undefined && isFault({ severity }) ? 'fault' : condition.code
   const host = about?.member?.name ?? about?.service?.node ?? findHost(condition, subject, facts)
   const alert: ActiveAlert = {
@@ -75,7 +81,7 @@ export function makeAlert(condition: Condition, facts: Facts): ActiveAlert {
   return withHostConditions(alert, host, facts)
 }
 
-/** Returns the member that a condition names, or else this node. */
+/** Returns the name of the member that a condition is about. Defaults to the local node. */
 function findHost(condition: Condition, subject: string, { node, members, cluster }: Facts): string {
   if ('node' in condition && typeof condition.node === 'string') return condition.node
   const { conditions = [] } = cluster
@@ -89,7 +95,7 @@ function findHost(condition: Condition, subject: string, { node, members, cluste
   return known.find(isMeant)?.name ?? node
 }
 
-/** Returns the `id` of a `ReportServer`. */
+/** Builds the `id` that the case's server has as a `ReportServer`, such as `web/web-1:3000`. */
 export function serverIdOf(pool: string, { name, server, service, member, labeled }: Case): string {
   const announced = member?.endpoints.find(endpoint => endpoint.pool === pool)
   const port = parseHostPort(server?.address ?? '', 0)?.port || service?.port || announced?.port
@@ -97,21 +103,25 @@ export function serverIdOf(pool: string, { name, server, service, member, labele
   return `${pool}/${owner}${port === undefined ? '' : `:${port}`}`
 }
 
-/** Leaves out the fields that only this module needs. */
+/** Returns the alert without the fields that are internal to this module. */
 export function toPublic(active: ActiveAlert): Alert {
   const { forMs: _forMs, topic: _topic, host: _host, ...alert } = active
   return alert
 }
 
-/** True if other hosts get this alert. `muster doctor` in an application's folder asks only one of them. */
+/**
+ * Returns true if the alert is sent to other hosts. Sharing is needed because `muster doctor` queries
+ * only one host when it runs in an application's directory.
+ */
 export function isShared(alert: Pick<Alert, 'severity' | 'code' | 'labels'>): boolean {
   if (alert.labels.reason === EXPLAINED) return true
   return isFault(alert) || alert.code === 'metadata-refused' || alert.code === 'no-limits'
 }
 
 /**
- * Converts an alert for another agent.
- * @param isRestricted true if that agent may not read logs. A description can quote one
+ * Converts an alert to the form that is sent to another agent.
+ * @param isRestricted true if that agent isn't allowed to read logs. The description and error line are
+ *   then withheld, because they can quote a log.
  */
 export function toShared(alert: ActiveAlert, nowMs: number, isRestricted = false): SharedAlert {
   const { sinceMs, next, errorLine, ...rest } = toPublic(alert)
@@ -124,7 +134,10 @@ export function toShared(alert: ActiveAlert, nowMs: number, isRestricted = false
   }
 }
 
-/** Converts the alert of another agent. Its next step stays a quote, so it never becomes a command. */
+/**
+ * Converts an alert that was received from another agent. Its next step is kept as quoted text, so that
+ * it is never presented as a command to run.
+ */
 export function fromShared({ agoMs, next, ...alert }: SharedAlert, nowMs: number): ActiveAlert {
   return {
     ...alert,
@@ -136,8 +149,8 @@ export function fromShared({ agoMs, next, ...alert }: SharedAlert, nowMs: number
 }
 
 /**
- * Limits the alerts of a member that is no trusted balancer. They can add a warning, but cannot hide
- * another alert.
+ * Restricts the alerts from a member that is not a trusted load balancer. Such alerts are warnings at
+ * most, and they can't inhibit other alerts.
  */
 export function limitedToWarnings(alerts: readonly ActiveAlert[]): ActiveAlert[] {
   return alerts
@@ -164,7 +177,10 @@ function poolsFor(condition: Condition, topic: Topic, subject: string): string[]
   ]
 }
 
-/** Returns the names that tell a case from all others. A port can change at each restart, so a service has none. */
+/**
+ * Returns the names that distinguish a case from all other cases in an alert's ID. A service's port is
+ * not included, because it can change with every restart.
+ */
 function placeOf(about: Case, topic: Topic, subject: string, pools: readonly string[]): string[] {
   const { server, service, labeled, drain, facts } = about
   if (topic === 'service' && service !== undefined) return [service.name, service.node]

@@ -45,11 +45,14 @@ const CLASH = { code: 'name-clash', name: 'lb-1', rival: '10.0.0.9:7946' } as co
 const KEY = { code: 'key-mismatch', ip: '10.0.0.7', member: 'web-2' } as const
 const WARNING = { code: 'no-cluster-key', address: '10.0.0.1:7946' } as const
 
-/** A situation: the code and severity of the first alert, the changes to `FACTS`, and the facts that its sentence must name. */
+/**
+ * A test case: the code and severity of the first alert, the changes to apply to `FACTS`, and the
+ * details that the output of `muster why` must mention.
+ */
 type Situation = readonly [found: string, changes: Otherwise, named: readonly string[]]
 
 const SITUATIONS: readonly Situation[] = [
-  // traffic
+  // Whether a server gets traffic
   ['no alert', {}, ['is in rotation', 'announced ready', 'its last check passed', '14 requests']],
   [
     'drained info',
@@ -155,7 +158,7 @@ const SITUATIONS: readonly Situation[] = [
       }),
       services: service({ state: 'ready', restarts: 0, checksPage: true }).services,
     },
-    ['its health checks pass'], // its agent checks a page (O41)
+    ['its health checks pass'], // its agent runs an HTTP readiness check (O41)
   ],
   ['agent-silent warning', { silent: ['web-2'] }, ['agent on web-2']],
   [
@@ -164,7 +167,7 @@ const SITUATIONS: readonly Situation[] = [
     ['app', '1 m', 'pid 812', 'does not serve a pool'],
   ],
   ['no alert', service({}), ['1 m', 'pid 812', 'pool web', '(lb-1)']],
-  // checks
+  // Failing health checks
   [
     'check-fails warning',
     down({ probe: probe({ code: 500, body: 'database gone\n', problem: 'answered 500' }) }),
@@ -210,7 +213,7 @@ const SITUATIONS: readonly Situation[] = [
   ['no alert', down({ status: 'UP', check: GOOD }), ['42 s']],
   ['check-fails warning', check({ status: 'L4TOUT', words: '' }), ['10.0.0.7:3000', '3 checks']],
   ['check-fails warning', check({ status: 'constructor', words: '' }), ['constructor']],
-  // service
+  // The state of a service
   [
     'exited warning',
     service({ state: 'exited', reason: 'exit status 0' }),
@@ -313,7 +316,7 @@ const SITUATIONS: readonly Situation[] = [
     { searchTerm: 'web', raised: [{ code: 'maintenance', pool: 'web', by: 'ann' }] },
     ['ann', '503'],
   ],
-  // membership
+  // Cluster membership
   ['no alert', { ...member({ status: 'left' }), servers: [] }, ['left', '9 s ago']],
   [
     'limit-reached warning',
@@ -439,7 +442,7 @@ const SITUATIONS: readonly Situation[] = [
     }),
     ['203.0.113.7', '203.0.113.8', 'pool web', 'trusted_proxies', 'client_limits'],
   ],
-  // node
+  // Problems of the local node
   [
     'config-invalid warning',
     raised({ code: 'config-invalid', message: 'muster.yaml:3: what' }),
@@ -605,7 +608,7 @@ const SITUATIONS: readonly Situation[] = [
     node({ balancer: undefined, servers: [], ...member({ name: 'web-9', status: 'failed' }) }),
     ['9 s ago', 'muster force-leave web-9'],
   ],
-  // pool
+  // The state of a pool
   ['no alert', { searchTerm: 'web' }, ['2 of 2 servers']],
   [
     'check-fails warning',
@@ -1030,14 +1033,15 @@ test('no alert puts a hostile name into a command without quotes', () => {
       typeof value === 'string' ? value.replace(/^(web|app|lb)\b/, `${name}$1`) : value
     return linesOf(JSON.parse(JSON.stringify(withFacts(changes)), rename))
   })
-  // Each type also gets the name in all its fields, alone and as a list.
+  // Also render each alert type with the hostile name in all of its fields, both as a string and in a
+  // list.
   for (const type of Object.values(ALERT_TYPES))
     for (const value of [name, [name], [{ name }]]) {
       const fields = new Proxy({}, { get: (_, field) => (field === 'facts' ? FACTS : value) })
       try {
         texts.push(alertText(textsOf(type as AlertType<unknown>, fields)))
       } catch {
-        // The type needs fields of another shape.
+        // This alert type needs fields of a different shape.
       }
     }
   expect(texts.filter(text => text?.includes(`'${name}`)).length).toBeGreaterThan(50)

@@ -1,4 +1,4 @@
-/** Applies all rules to the facts, and makes the one list of alerts. */
+/** Applies all rules to the facts, and combines the results into a single list of alerts. */
 import { bySeverity, groupBy, isFault, memoize } from '../../../base/tools/index.ts'
 import { findReplicas, type Replicas } from '../../../replicas/autoscaler/index.ts'
 import { addressesIn, problemsOf } from './addresses.ts'
@@ -16,17 +16,24 @@ import { drainRule, serverRule } from './rules/servers.ts'
 import { serviceRule } from './rules/services.ts'
 import type { Condition } from './rules/table.ts'
 
-/** These alerts are critical only on a balancer that gets requests. */
+/**
+ * These alerts are critical only on a load balancer that receives requests. On a standby they are
+ * warnings.
+ */
 const OF_OWN_TRAFFIC = ['haproxy-down', 'pool-empty', 'pool-silent']
 
 const OF_REQUESTS = ['requests-fail', 'site-down']
 
-/** Returns all alerts whose conditions hold. The worst is first, and causes come before their symptoms. */
+/**
+ * Returns all alerts whose conditions are currently true. The most severe alert comes first, and causes
+ * come before their symptoms.
+ */
 export function alertsOf(facts: Facts): ActiveAlert[] {
   const cases = makeCases(facts).toSorted((a, b) => Number(isServing(a)) - Number(isServing(b)))
   const raised = raisedAlerts(facts)
   const outdated = [...raised, ...facts.reported].filter(({ code }) => code === 'release-outdated')
-  // A host that has missed a deploy says so once, for its whole application.
+  // A host that missed a deploy raises one alert for the whole application, so the alert isn't repeated
+  // for each service.
   const isTold = ({ hosts }: Replicas) =>
     hosts.every(host => !host.isOutdated || outdated.some(({ labels }) => labels.subject === host.name))
   const all: ActiveAlert[] = [
@@ -52,8 +59,9 @@ export function alertsOf(facts: Facts): ActiveAlert[] {
 }
 
 /**
- * Returns the alerts about the search term of the facts.
- * @returns `related`: the alerts of the pools that it belongs to
+ * Returns the alerts about `facts.searchTerm`.
+ * @returns `alerts`, which are about the search term itself, and `related`, which are about the pools
+ *   that it belongs to.
  */
 export function searchedAlerts(facts: Facts): { alerts: ActiveAlert[]; related: ActiveAlert[] } {
   const { searchTerm, isAboutService, node } = facts
@@ -62,12 +70,13 @@ export function searchedAlerts(facts: Facts): { alerts: ActiveAlert[]; related: 
   const services = facts.services.filter(service => service.node === node)
   const names = [searchTerm, ...[...cases, ...facts.members, ...services].map(({ name }) => name)]
   const raised = raisedAlerts(facts)
-  // Most alerts of this node do not concern its servers. But without its name, it announces none.
+  // Skip alerts about the local node itself, because most of them don't affect its servers. The
+  // exception is `name-clash`, because a node that has lost its name announces no servers.
   const isNamed = ({ code, topic, labels: { subject } }: ActiveAlert) =>
     topic === 'pool'
       ? pools.some(({ name }) => name === subject)
       : (subject !== node || code === 'name-clash') && names.includes(subject)
-  // Failing requests are a fault of the service, whichever balancer has seen them.
+  // Failed requests count as a fault of the service, regardless of which load balancer saw them.
   const servedPools = [
     ...pools.map(({ name }) => name),
     ...(isAboutService ? services : []).map(({ pool }) => pool),
@@ -96,7 +105,10 @@ export function searchedAlerts(facts: Facts): { alerts: ActiveAlert[]; related: 
   return { alerts, related: raised.filter(isRelated) }
 }
 
-/** Finds the replicas and pools that the search term names. A service of this host has priority. */
+/**
+ * Finds the replicas and pools that the search term refers to. Finds none if the term names a service
+ * on this host, because that service takes precedence.
+ */
 export function searchedIn(facts: Facts): { replicas: Replicas | undefined; pools: PoolCase[] } {
   if (facts.isAboutService) return { replicas: undefined, pools: [] }
   const replicas = findReplicas(facts.scaled, facts.searchTerm)
@@ -104,12 +116,14 @@ export function searchedIn(facts: Facts): { replicas: Replicas | undefined; pool
   return { replicas, pools: poolCases(facts).filter(({ name }) => names.includes(name)) }
 }
 
-/** Finds the alerts of a service or pool with `scale`. */
+/** Finds the alerts of a service or pool that has a `scale` setting. */
 export function replicaAlerts(facts: Facts, replicas: Replicas): ActiveAlert[] {
   return made(facts, ...replicaRule({ facts, name: replicas.name, replicas }))
 }
 
-/** Finds the servers that are missing from their pools, because their service or container is not ready. */
+/**
+ * Finds the servers that are missing from their pools because their service or container is not ready.
+ */
 export function missingServers(cases: readonly Case[]): Case[] {
   const isMissed = (about: Case) =>
     (about.service ?? unreadyPool(about)) !== undefined &&
@@ -119,7 +133,10 @@ export function missingServers(cases: readonly Case[]): Case[] {
   )
 }
 
-/** Returns the alerts about one server, with causes before their symptoms. One report asks several times. */
+/**
+ * Returns the alerts about one server, with causes before their symptoms. The result is memoized
+ * because it is needed several times for each report.
+ */
 export const caseAlerts = memoize((about: Case): readonly ActiveAlert[] => {
   const { facts } = about
   const member = hasPart(about, 'member') ? about : undefined
@@ -135,14 +152,16 @@ export const caseAlerts = memoize((about: Case): readonly ActiveAlert[] => {
         ...(member ? routeRule(member) : []),
       ]
   const alerts = made(facts, hasPart(about, 'drain') ? drainRule(about) : undefined, ...conditions)
-  // People drain a server to work on it. So it may crash, stop or be switched off, unless they ask about it.
+  // Operators drain a server in order to work on it, so it is expected to crash, stop or be switched
+  // off. Report only the drain, unless the user asked about this server.
   const isDrained = alerts[0]?.code === 'drained' && about.server?.state !== 'ready'
   return isDrained && facts.searchTerm === undefined ? alerts.slice(0, 1) : alerts
 })
 
-/** Returns the alerts that the parts of this agent raise. */
+/** Returns the alerts that the other components of this agent have raised. */
 export function raisedAlerts(facts: Facts): ActiveAlert[] {
-  const problem = isHaproxyDown(facts) ? undefined : facts.balancer?.problem // `haproxy-down` has it
+  // If HAProxy is down, the `haproxy-down` alert reports the problem.
+  const problem = isHaproxyDown(facts) ? undefined : facts.balancer?.problem
   const environments = environmentDifferences(facts.environments)
   return made(
     facts,
@@ -177,13 +196,18 @@ function made(facts: Facts, ...conditions: readonly (Condition | undefined)[]): 
   return conditions.flatMap(condition => (condition === undefined ? [] : makeAlert(condition, facts)))
 }
 
-/** Leaves out the further faults of a server. They are mostly symptoms of the first one. */
+/**
+ * Keeps only the first fault of a server, because its other faults are usually symptoms of the first.
+ */
 function withFirstFault(alerts: readonly ActiveAlert[]): ActiveAlert[] {
   const isOwnFault = (alert: ActiveAlert) => isFault(alert) && alert.topic !== 'pool'
   return alerts.filter(alert => !isOwnFault(alert) || alert === alerts.find(isOwnFault))
 }
 
-/** Keeps the first of the alerts that are the same. Two agents, or two rules, can find one alert. */
+/**
+ * Removes duplicate alerts, keeping the first for each key. Duplicates occur when two agents or two
+ * rules detect the same problem.
+ */
 function unique(alerts: readonly ActiveAlert[], keyOf: (alert: ActiveAlert) => string): ActiveAlert[] {
   return [...groupBy(alerts, keyOf).values()].flatMap(([first]) => first ?? [])
 }

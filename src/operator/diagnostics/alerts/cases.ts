@@ -1,6 +1,6 @@
 /**
- * Groups the facts about each server into a `Case`. Also has the helpers that both the rules and the
- * alert texts use to examine a case.
+ * Groups the facts about each server into a `Case`. Also contains the helpers that the alert rules and
+ * messages use to examine a case.
  */
 import { groupBy, memoize, USUAL_START_MS } from '../../../base/tools/index.ts'
 import type { HistoryRecord } from '../../../cluster/api/index.ts'
@@ -14,35 +14,38 @@ import type { DrainFacts, Facts, MemberFacts, ServerFacts, ServiceFacts } from '
 export const RECENT_MS = 10 * 60_000
 /** A server or member counts as flapping if it has at least this many recent failures. */
 export const FLAPS_MIN = 3
-/** Kinds of records that prove that a member, server or service existed. */
+/** The kinds of event log records that prove that a member, server or service existed. */
 const EXISTENCE_RECORD_KINDS: ReadonlySet<string> = new Set(['member', 'receipt', 'service'])
 
-/** The fields that every alert from a rule has. */
+/** The fields that are common to all alerts that come from a rule. */
 export interface Named {
-  /** All facts, not only those about the subject. */
+  /** All facts, including those that are not about the subject. */
   readonly facts: Facts
-  /** The name that sentences use. */
+  /** The subject's name as it appears in messages. */
   readonly name: string
 }
 
-/** One server, as HAProxy, gossip, its host and Docker see it. Each view can be missing. */
+/**
+ * Everything that HAProxy, gossip, the server's host and Docker know about one server. Any of these
+ * parts can be missing.
+ */
 export interface Case extends Named {
   readonly server?: ServerFacts | undefined
   readonly member?: MemberFacts | undefined
   readonly service?: ServiceFacts | undefined
-  /** The container behind the server, with the routes that its labels ask for. */
+  /** The container that runs the server, with the routes that its labels request. */
   readonly labeled?: LabeledServerStatus | undefined
-  /** An operator's drain that is not undone. */
+  /** An operator's drain of this server that is still in effect. */
   readonly drain?: DrainFacts | undefined
-  /** A fault of this server that outlier detection sees now. */
+  /** The fault that outlier detection currently reports for this server. */
   readonly detection?: Detection | undefined
 }
 
 export type Part = Exclude<keyof Case, keyof Named>
 
 /**
- * A `Case` in which the optional field `P` is defined. So an alert's text can use the field that its
- * rule has checked.
+ * A `Case` in which the optional field `P` is known to be defined. This lets an alert's message use a
+ * field that its rule has already checked.
  */
 export type CaseWith<P extends Part> = Case & { readonly [Key in P]-?: NonNullable<Case[Key]> }
 
@@ -50,20 +53,23 @@ export function hasPart<P extends Part>(about: Case, part: P): about is CaseWith
   return about[part] !== undefined
 }
 
-/** The fields of an alert about a service or pool with `scale`. */
+/** The fields of an alert about a service or pool that has a `scale` setting. */
 export interface ReplicasCase extends Named {
   readonly replicas: Replicas
 }
 
-/** True if HAProxy's check only connects, with or without TLS, and no agent checks a page of the pool's services. */
+/**
+ * Returns true if the server is only checked for an open port: HAProxy's health check merely connects,
+ * with or without TLS, and no agent runs an HTTP check on the pool's services.
+ */
 export function checksOnlyPort({ check, pool }: ServerFacts, { services }: Facts): boolean {
   const isCheckedByAgent = services.some(service => service.pool === pool && service.checksPage)
   return /L[46]OK/.test(check?.status ?? '') && !isCheckedByAgent
 }
 
 /**
- * Makes one case for each server. A service or container that matches no server gets its own case. So
- * does a member that is in no other case.
+ * Creates one case for each server. A service or container that matches no server gets a separate case,
+ * and so does a member that is not part of any other case.
  */
 export const makeCases = memoize((facts: Facts): readonly Case[] => {
   const { servers, members, services, containers = [] } = facts
@@ -74,7 +80,8 @@ export const makeCases = memoize((facts: Facts): readonly Case[] => {
   const servicesByNode = groupBy(services, ({ node }) => node)
   const used = new Set<unknown>()
   const makeCase = (name: string, node: string, server?: ServerFacts, service?: ServiceFacts): Case => {
-    // A server's name, such as `web-2:3000`, can also be the whole name of a member.
+    // Try the server's full name first, because a name such as `web-2:3000` can also be the name of a
+    // member.
     const member = membersByName.get(server?.name ?? node) ?? membersByName.get(node)
     used.add(member).add(service)
     const drain = findDrain(facts, server, member)
@@ -95,7 +102,8 @@ export const makeCases = memoize((facts: Facts): readonly Case[] => {
     }
   }
   const serverCases = servers.map(server => {
-    // The host of a listed server can have the name of a member, but that member does not announce it.
+    // Don't match a listed server to a member. Its host can have the same name as a member, but that
+    // member doesn't announce the server.
     const memberName = isListed(server) ? '' : memberNameOf(server)
     const service = servicesByNode
       .get(memberName)
@@ -117,27 +125,26 @@ export const makeCases = memoize((facts: Facts): readonly Case[] => {
   return [...serverCases, ...serviceCases, ...containerCases, ...memberCases]
 })
 
-/** Returns the name by which people know a pool: `shop.example.org` for `site_shop_example_org`. */
+/** Returns a pool's display name, such as `shop.example.org` for `site_shop_example_org`. */
 export function titleOf({ titles }: Pick<Facts, 'titles'>, pool: string): string {
   return titles?.get(pool) ?? pool
 }
 
 /**
- * Names a pool for a sentence: `pool web`. A pool that container labels have made is called by its title:
- * `pool shop.example.org`.
+ * Formats a pool's name for a message, as in `pool web`. A pool that was created from container labels
+ * is referred to by its title, as in `pool shop.example.org`.
  */
 export function poolText(facts: Pick<Facts, 'titles'>, pool: string | undefined): string | undefined {
   return pool === undefined ? undefined : `pool ${titleOf(facts, pool)}`
 }
 
-/** Returns the pools of the server, service or member, even if it is not ready. */
+/** Returns the pools that the case's server, service or member belongs to, even if it is not ready. */
 export function poolsOf({ server, service, member, labeled }: Case): string[] {
   if (server !== undefined) return [server.pool]
   if (labeled !== undefined) return labeled.pool === undefined ? [] : [labeled.pool]
   if (service !== undefined) return service.pool === undefined ? [] : [service.pool]
   const poolsOfEndpoints = (member?.endpoints ?? []).map(({ pool }) => pool)
-  // If a service is not ready, the entry of its pool is empty, and the member has no endpoint for
-  // it.
+  // While a service is not ready, the member has no endpoint for it, only an empty entry for its pool.
   return [...poolsOfEndpoints, ...poolsIn(member ?? { tags: {} })]
 }
 
@@ -148,7 +155,10 @@ function namesOf({ server, member }: Pick<Case, 'server' | 'member'>): unknown[]
   )
 }
 
-/** Returns the pool from which the server was removed last, the time, and the code of the reason. */
+/**
+ * Finds the server's most recent removal from a pool in the event log.
+ * @returns the pool, the time and the reason code, or undefined if there is no such record.
+ */
 export function lastRemoval({ facts, name }: Case) {
   for (const record of facts.records.toReversed()) {
     const removal = changesIn(record).findLast(({ server, after }) => server === name && after === null)
@@ -158,7 +168,7 @@ export function lastRemoval({ facts, name }: Case) {
   return undefined
 }
 
-/** Returns the changes of servers in a record. */
+/** Returns the server changes in an event log record. Only receipts contain any. */
 export function changesIn(record: HistoryRecord) {
   return record.kind === 'receipt' ? record.changes : []
 }
@@ -172,7 +182,7 @@ export function haproxyState({
   return status.startsWith('DOWN') ? 'down' : 'up'
 }
 
-/** True if Muster and HAProxy both have the server in traffic. */
+/** Returns true if both Muster and HAProxy have the server in rotation. */
 export function isServing({ server }: Case): boolean {
   return server?.state === 'ready' && haproxyState(server) === 'up'
 }
@@ -200,19 +210,24 @@ export function unreadyPool({ member }: { readonly member?: Tagged | undefined }
 }
 
 /**
- * Returns the newest event log record which proves that a member, server or service with the searched
- * name has existed.
+ * Returns the newest event log record that proves that a member, server or service with the searched
+ * name existed.
  */
 export function lastProofOfExistence({ records }: Facts): HistoryRecord | undefined {
   return records.findLast(({ kind }) => EXISTENCE_RECORD_KINDS.has(kind))
 }
 
-/** True if the service has been in its state for a shorter time than a start usually takes. */
+/**
+ * Returns true if the service has been in its current state for less time than a start usually takes.
+ */
 export function isWithinStartTime({ service }: Case): boolean {
   return (service?.stateAgeMs ?? 0) < USUAL_START_MS
 }
 
-/** True if another instance of the service is ready on the same host. Then one of the two replaces the other. */
+/**
+ * Returns true if another instance of the service is ready on the same host, which means that one
+ * instance is replacing the other.
+ */
 export function hasOtherReadyInstance({ facts, service }: Case): boolean {
   return facts.services.some(
     other =>
@@ -224,20 +239,21 @@ export function hasOtherReadyInstance({ facts, service }: Case): boolean {
 }
 
 /**
- * Returns the host if the case's name does not already include it. That applies to a container, and to
- * another node's service that has no pool. Returns undefined for all other cases.
+ * Returns the host to mention in a message if the case's name doesn't already identify it. This applies
+ * to containers, and to services on other nodes that have no pool. Returns undefined for all other
+ * cases.
  */
 export function hostOf({ labeled, service, facts }: Case): string | undefined {
   const isRemoteWorker = service?.pool === undefined && service?.node !== facts.node
   return labeled?.container.host ?? (isRemoteWorker ? service?.node : undefined)
 }
 
-/** True if the case's member has failed or left. */
+/** Returns true if the case's member has failed or left. */
 export function isOff({ member }: Pick<Case, 'member'>): boolean {
   return member?.status === 'failed' || member?.status === 'left'
 }
 
-/** Returns the failed members, without those that an operator has drained. */
+/** Returns the names of the failed members, except those that an operator has drained. */
 export function lostMembers({ facts }: Pick<Case, 'facts'>): string[] {
   const drains = facts.drains.filter(({ takenBack, pool }) => !takenBack && pool === undefined)
   return facts.cluster.failed.filter(name => !drains.some(({ server }) => server === name))
@@ -248,10 +264,9 @@ function memberNameOf({ pool, name, address }: ServerFacts): string {
 }
 
 /**
- * Returns the name that sentences use for a service.
- * - The service's own name, if it has no pool, or if the user typed that name.
- * - Otherwise the node's name, as for a server. The port is added if the pool already has a server of
- *   this node.
+ * Returns the name by which messages refer to a service. If the service has no pool, or if the user
+ * asked about it by name, this is the service's name. Otherwise it is the node's name, as for a server,
+ * with the port appended if the pool already has a server on that node.
  */
 function nameOf({ node, name, pool, port }: ServiceFacts, { servers, isAboutService }: Facts): string {
   if (pool === undefined || isAboutService) return name

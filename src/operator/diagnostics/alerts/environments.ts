@@ -1,4 +1,4 @@
-/** Finds services that run with different variables on different hosts. */
+/** Finds services that run with different environment variables on different hosts. */
 import { groupBy } from '../../../base/tools/index.ts'
 import type { EnvironmentFacts } from './facts.ts'
 
@@ -17,7 +17,8 @@ export function environmentDifferences(all: readonly EnvironmentFacts[]): Enviro
       digests: new Map(variables.map(({ name, digest }) => [name, digest])),
     }))
     const names = new Set(hosts.flatMap(({ digests }) => [...digests.keys()]))
-    // A digest has two forms (`environmentsOf`). It is enough if all hosts agree in one.
+    // A digest has two forms (see `environmentsOf`). A variable counts as identical if all hosts agree
+    // in at least one of the forms.
     const differs = (variable: string) =>
       [0, -1].every(
         form =>

@@ -1,6 +1,6 @@
 /**
- * The facts from which rules make alerts. They come from this agent and from other agents. Times are
- * given as ages in ms.
+ * The facts from which the rules derive alerts. They come from this agent and from other agents. Times
+ * are given as ages in milliseconds.
  */
 import type {
   AddressReport,
@@ -22,11 +22,13 @@ import type { ModuleAlert } from './rules/raised.ts'
 /** A service, as the agent of its host sees it. */
 export type ServiceFacts = HostServiceFacts & {
   readonly node: string
-  /** The last lines of output, or the lines from a recent failure. Set only for this host's services. */
+  /**
+   * The last lines of output, or the lines from a recent failure. Set only for this host's services.
+   */
   readonly lines?: readonly string[]
 }
 
-/** True if the service is ready, and has not failed recently. */
+/** Returns true if the service is ready and has not failed recently. */
 export function isWell({ state, isFrozen, failure, tooLarge }: HostServiceFacts): boolean {
   return state === 'ready' && !isFrozen && failure === undefined && tooLarge === undefined
 }
@@ -35,19 +37,22 @@ export type PoolFacts = HostPoolFacts & { readonly balancer: string }
 
 export type ServerFacts = HostServerFacts & {
   readonly balancer: string
-  /** Where the server is announced or listed. Set only for servers of this node's own balancer. */
+  /** Where the server is announced or listed. Set only for the servers of the local load balancer. */
   readonly source?: Source | undefined
 }
 
 export type EnvironmentFacts = HostEnvironment & { readonly node: string }
 
-/** An alert that a part of this agent has raised: a code with its fields. */
+/** An alert that another component of this agent has raised, given as a code with its fields. */
 export type RaisedAlert =
   | ModuleAlert
   | RequestAlert
-  /** `isHalted`: the process of HAProxy is gone or frozen. Otherwise it may only be too busy. */
+  /**
+   * `isHalted` is true if the HAProxy process has exited or is frozen. If it is false, HAProxy may just
+   * be too busy to respond.
+   */
   | { readonly code: 'haproxy-down'; readonly isHalted: boolean; readonly state?: string }
-  /** `evidence` says by what this node is cut off, and how it knows that. */
+  /** `evidence` describes what this node is cut off by, and how that was detected. */
   | { readonly code: 'partitioned'; readonly evidence: string }
 
 /** The facts that one agent knows without asking others. */
@@ -63,13 +68,16 @@ export interface MemberFacts extends MemberReport {
   readonly statusAgeMs?: number | undefined
   /** Number of recent failures. */
   readonly failures: number
-  /** True if the member is back, but still counts as failed, because it has failed so often. */
+  /** True if the member has returned, but is still treated as failed because it failed so often. */
   readonly isUnstable: boolean
-  /** If endpoints differ only in port and weight, this has only the first. A member can announce 512. */
+  /**
+   * The member's endpoints. Of endpoints that differ only in port and weight, only the first is
+   * included, because a member can announce up to 512.
+   */
   readonly endpoints: readonly Endpoint[]
-  /** Why balancers refuse the member's tags, name or address, as sentences. */
+  /** Messages that explain why the load balancers reject the member's tags, name or address. */
   readonly refused: readonly string[]
-  /** Another member that already has the same endpoint. */
+  /** Another member that already announces the same endpoint. */
   readonly rival?: { readonly name: string; readonly endpoint: string } | undefined
 }
 
@@ -80,35 +88,41 @@ export interface BalancerFacts {
   readonly haproxy: string
   readonly pid?: number | undefined
   readonly reloads: number
-  /** Why HAProxy does not have the newest pools or configuration. */
+  /** Why HAProxy is not running with the latest pools or configuration. */
   readonly problem?: BalancerProblem | undefined
   readonly drifts: readonly (Omit<DriftReport, 'atMs'> & { readonly agoMs: number })[]
-  /** Settings that the template lacks. */
+  /** The settings that are missing from the HAProxy template. */
   readonly missingSettings: readonly MissingSetting[]
-  /** The detections that currently change how servers get traffic. */
+  /** The outlier detections that currently affect how much traffic servers get. */
   readonly detections: readonly Detection[]
 }
 
 /** The cluster, as this node sees it. */
 export interface ClusterFacts {
-  /** Numbers of members with the status `alive` and `left`. */
+  /** The number of members with the status `alive`. `left` counts those with the status `left`. */
   readonly alive: number
   readonly left: number
   readonly failed: readonly string[]
   /** The largest number of members that failed within half a minute. */
   readonly failedTogether: number
-  /** Names of the alive balancers. */
+  /** The names of the load balancers that are alive. */
   readonly balancers: readonly string[]
-  /** The applications of all members. `routedApplications` are those that an alive balancer has. */
+  /**
+   * The applications of all members. `routedApplications` lists only the applications that are present
+   * on a live load balancer.
+   */
   readonly applications: readonly string[]
   readonly routedApplications: readonly string[]
-  /** True if Traefik fetches the cluster's servers from an alive member. */
+  /** True if Traefik fetches the cluster's servers from a member that is alive. */
   readonly hasTraefik?: boolean
-  /** True if this node reaches others through WireGuard. Only known while a member has failed. */
+  /**
+   * True if this node reaches other members through WireGuard. This is only determined while a member
+   * is in the failed state.
+   */
   readonly hasTunnel?: boolean
   /** True if this node has a join list, but no other member was found. */
   readonly isAlone: boolean
-  /** The members that have announced a condition. */
+  /** The members that have announced a host condition, such as restarting or being overloaded. */
   readonly conditions?: readonly ConditionFacts[]
 }
 
@@ -117,56 +131,59 @@ export interface ConditionFacts {
   readonly ip: string
   readonly condition: HostCondition
   readonly status: string
-  /** The time since it left or failed, or 0 while it is alive. */
+  /** The time since the member left or failed, or 0 while it is alive. */
   readonly goneMs: number
   readonly applications: readonly string[]
 }
 
-/** A drain. If no other balancer was asked, some fields are missing. */
+/** A drain. Some fields are missing if the other load balancers were not queried. */
 export type DrainFacts = Omit<DrainReport, 'done' | 'balancers'> & Partial<DrainReport>
 
-/** All facts for a question, from all agents that have answered. */
+/** All facts that are relevant to a query, collected from every agent that responded. */
 export interface Facts extends AgentFacts {
   /**
-   * The name that the user typed after `muster why`. Undefined: the question is about this node.
+   * The name that the user typed after `muster why`. If it is undefined, the query is about this node.
    */
   readonly searchTerm?: string | undefined
   readonly node: string
-  /** True if the question is about a service of this host. */
+  /** True if the query is about a service on this host. */
   readonly isAboutService: boolean
   readonly members: readonly MemberFacts[]
   readonly drains: readonly DrainFacts[]
   /**
-   * The shared addresses. A node that is not a balancer fetches them only if the search term is an IP
-   * address or a balancer's name.
+   * The virtual IPs. A node that is not a load balancer fetches them only if the search term is an IP
+   * address or the name of a load balancer.
    */
   readonly addresses: readonly AddressReport[]
-  /** All services and pools with `scale` in the cluster. */
+  /** All services and pools in the cluster that have a `scale` setting. */
   readonly scaled: readonly Replicas[]
-  /** Wall clock time in ms, for the age of drains and records. */
+  /** The wall clock time, which is used to compute the age of drains and event log records. */
   readonly nowMs: number
-  /** The event log's records about the search term or this node, the newest last. */
+  /** The event log records about the search term or this node, oldest first. */
   readonly records: readonly HistoryRecord[]
-  /** The containers with labels that the question is about. */
+  /** The labeled containers that the query is about. */
   readonly containers?: readonly LabeledServerStatus[]
-  /** Where this balancer sends the requests, if the search term is a host name with routes. */
+  /**
+   * If the search term is a domain that has routes, the pools to which this load balancer sends its
+   * requests.
+   */
   readonly routes?: readonly { readonly route: string; readonly pool: string }[]
-  /** The default pools that answer 404, because they have never been used. */
+  /** The default pools that respond with 404 because they have never been used. */
   readonly unusedPools?: readonly string[]
-  /** The applications of this host that have no complete deploy yet. */
+  /** The applications on this host that have not completed a deploy yet. */
   readonly undeployed?: readonly string[]
-  /** Maps each pool that labels have made to its display name. `titleOf` reads this map. */
+  /** The display name of each pool that was created from container labels. Use `titleOf` to read it. */
   readonly titles?: ReadonlyMap<string, string>
-  /** Undefined if this node is not a balancer. */
+  /** Undefined if this node is not a load balancer. */
   readonly balancer?: BalancerFacts | undefined
   readonly cluster: ClusterFacts
   readonly raised: readonly RaisedAlert[]
   /** The faults that other agents have found. */
   readonly reported: readonly Alert[]
   readonly environments: readonly EnvironmentFacts[]
-  /** True if other agents cannot be asked, because the cluster has no key. */
+  /** True if other agents can't be queried because the cluster has no key. */
   readonly needsKey: boolean
   readonly eventLogProblem?: string | undefined
-  /** Agents that did not answer. */
+  /** The agents that did not respond. */
   readonly silent: readonly string[]
 }

@@ -1,4 +1,7 @@
-/** The load balancer lb-1 looks at web-2, which is a host of the application shop. */
+/**
+ * In these tests, the load balancer lb-1 observes web-2, which is one of the hosts of the application
+ * `shop`.
+ */
 import { expect, test } from 'vitest'
 import {
   CLUSTER,

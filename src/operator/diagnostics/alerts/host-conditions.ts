@@ -1,21 +1,25 @@
 /**
- * While a host says that it is restarting or overloaded, the alerts that follow from that must not ask for a repair.
- * Failing requests still count as they are, because users notice those whatever the cause.
+ * While a host announces that it is restarting or overloaded, the alerts that result from this must not
+ * tell the operator to repair anything. Alerts about failed requests keep their severity, because users
+ * notice those failures whatever the cause.
  */
 import { isFault, say } from '../../../base/tools/index.ts'
 import type { Alert } from '../../../cluster/api/index.ts'
 import type { ConditionFacts, Facts } from './facts.ts'
 
-/** The label `reason` of an alert that is only informational for now. Its fault hasn't ended. */
+/**
+ * The value of the `reason` label on an alert that was downgraded to `info` because a host condition
+ * explains it. The underlying fault still exists.
+ */
 export const EXPLAINED = 'host-condition'
-/** A host that has shut down has this long to boot. */
+/** How long a host that has shut down may take to boot again. */
 export const BOOT_MS_MAX = 180_000
-/** An overloaded host can miss gossip for this long. After that, it has failed. */
+/** How long an overloaded host may be unreachable by gossip before it is treated as having failed. */
 const BLIP_MS_MAX = 60_000
 
-/** These say that a host has failed. */
+/** The codes of alerts that report a failed host. */
 const LOSS = ['host-failed', 'data-host-silent', 'failover-withheld', 'partitioned', 'no-balancer']
-/** These say that an agent is slow or silent. */
+/** The codes of alerts that report a slow or unresponsive agent. */
 const SILENCE = [
   'agent-silent',
   'alone',
@@ -27,7 +31,10 @@ const SILENCE = [
   'vip-blocked',
   'vip-port-closed',
 ]
-/** A restart causes these, also on the other hosts of an application whose database is away. */
+/**
+ * The codes of alerts that a host's restart can cause. They can also appear on an application's other
+ * hosts while its database is unavailable.
+ */
 const SERVICES = [
   'check-fails',
   'containers-unseen',
@@ -41,7 +48,12 @@ const SERVICES = [
 ]
 const TRAFFIC = ['balancers-down', 'pool-empty', 'pool-silent', 'requests-fail', 'site-down']
 
-/** @param host the member that the alert is about, if that is known. It may be this node, for an alert about unnamed others */
+/**
+ * Adjusts an alert if a host's restart or overload explains it. The advice then names that cause, and
+ * the severity drops to `info` unless the alert is critical or about traffic.
+ * @param host the member that the alert is about. This is the local node if the alert doesn't name
+ *   another member.
+ */
 export function withHostConditions<T extends Alert>(alert: T, host: string, facts: Facts): T {
   const { conditions = [] } = facts.cluster
   const cause = isFault(alert) && conditions.find(each => explains(each, alert, host, facts))
@@ -60,7 +72,7 @@ export function withHostConditions<T extends Alert>(alert: T, host: string, fact
   }
 }
 
-/** True while a condition can explain other alerts. */
+/** Returns true while a host condition is recent enough to explain other alerts. */
 export function isCurrent({ condition, status, goneMs }: ConditionFacts): boolean {
   if (status === 'left') return condition === 'stopping' && goneMs < BOOT_MS_MAX
   return status !== 'failed' || (condition === 'overloaded' && goneMs < BLIP_MS_MAX)
@@ -74,11 +86,11 @@ function explains(cause: ConditionFacts, alert: Alert, host: string, facts: Fact
   if (TRAFFIC.includes(code)) return isRestart && (isOfApplication || labels.applications.length === 0)
   if (SERVICES.includes(code)) return isRestart && (host === cause.name || isOfApplication)
   if (severity === 'critical') return false
-  // Either side of a connection can be the slow one.
+  // Either side of a connection could be the one that is slow.
   const isInvolved = [cause.name, facts.node].includes(host) || cause.name === facts.node
   if (SILENCE.includes(code)) return isInvolved
   if (!LOSS.includes(code) || !isInvolved) return false
-  // One host's condition must not hide that another one has failed for good.
+  // One host's condition must not hide the fact that another host has failed permanently.
   const failed = facts.members.filter(
     ({ name, status }) => status === 'failed' && (host === facts.node || name === host),
   )

@@ -1,26 +1,36 @@
 /**
- * Finds the cause of an alert among the others. A cause that is at least as severe inhibits the alert, as
- * in Alertmanager: `muster status`, the page and `notify` leave it out. `why` and `doctor` still show it.
+ * Finds the alerts that are caused by other alerts. If the cause is at least as severe, it inhibits the
+ * alert, as in Alertmanager. An inhibited alert is left out of `muster status`, the dashboard and
+ * `notify`, but `why` and `doctor` still show it.
  */
 import { bySeverity, groupBy, isFault } from '../../../base/tools/index.ts'
 import type { ActiveAlert } from './alert.ts'
 
-/** A rule: an alert in `source` explains the alerts in `target`. Both lists hold codes and topics of faults, or `info CODE`. */
+/**
+ * A rule that says that an alert matching `source` explains the alerts matching `target`. Each list
+ * entry is the code or topic of a fault, or `info CODE` for an informational alert.
+ */
 interface Inhibition {
   readonly source: readonly string[]
   readonly target: readonly string[]
-  /** Both alerts must have the same subject, a common pool, or a common application. Default: they need nothing in common. */
+  /**
+   * What the two alerts must have in common: the subject, a pool or an application. By default they
+   * don't need to have anything in common.
+   */
   readonly equal?: 'subject' | 'pool' | 'application'
-  /** The source must have begun at most this long before the target. */
+  /** The source alert must have started at most this long before the target alert. */
   readonly withinMs?: number
 }
 
-/** While one of these alerts fires, the balancer cannot see its servers. */
+/** The codes of alerts during which the load balancer can't observe its servers. */
 export const BLINDING = ['haproxy-down', 'partitioned']
 const OF_SERVERS = ['service', 'member', 'container', 'server']
 const OF_POOLS = ['pool-empty', 'too-few-servers', 'too-few-replicas']
 
-/** The first rule that fits counts. No rule leads back to an earlier target, so causes have no cycle. */
+/**
+ * The first matching rule applies. The rules contain no cycles, so an alert can never end up as its own
+ * cause.
+ */
 const INHIBITIONS: readonly Inhibition[] = [
   { source: BLINDING, target: ['member', 'container', 'server', 'pool', 'replicas'] },
   { source: [...BLINDING, 'vip-none-active'], target: ['site-down'] },
@@ -43,7 +53,7 @@ const INHIBITIONS: readonly Inhibition[] = [
     target: ['requests-fail'],
     equal: 'pool',
   },
-  // A host that failed last week does not explain the errors of today.
+  // Require a recent cause, because a host that failed last week doesn't explain today's errors.
   {
     source: [...OF_SERVERS, 'info crashed'],
     target: ['requests-fail'],
@@ -52,7 +62,10 @@ const INHIBITIONS: readonly Inhibition[] = [
   },
 ]
 
-/** Sets `cause` and `isInhibited`. Of several causes, the worst counts, and then the newest. */
+/**
+ * Returns the alerts with `cause` and `isInhibited` filled in. If an alert has several possible causes,
+ * the most severe is chosen, and then the newest.
+ */
 export function withCauses(alerts: readonly ActiveAlert[]): ActiveAlert[] {
   const isIn = (names: readonly string[], { code, topic, severity }: ActiveAlert) =>
     (isFault({ severity }) ? [code, topic ?? ''] : [`info ${code}`]).some(name => names.includes(name))
@@ -74,8 +87,9 @@ export function withCauses(alerts: readonly ActiveAlert[]): ActiveAlert[] {
 }
 
 /**
- * Returns a function that finds the first source that explains an alert. A member can invent thousands of services
- * and members, so no alert looks at all sources.
+ * Returns a function that finds the first source alert that explains a given alert. The sources are
+ * indexed so that a lookup doesn't scan them all, because a member could make up thousands of services
+ * and members.
  */
 function causeFinder(rule: Inhibition, sources: readonly ActiveAlert[]) {
   const keysOf = ({ labels }: ActiveAlert): readonly (string | undefined)[] => {
@@ -94,5 +108,7 @@ function explains(source: ActiveAlert, target: ActiveAlert, rule: Inhibition): b
   const { withinMs = Number.POSITIVE_INFINITY } = rule
   if (source.code === target.code || (target.sinceMs ?? 0) - (source.sinceMs ?? 0) > withinMs)
     return false
-  return !BLINDING.includes(source.code) || source.topic !== undefined // it blinds only its own agent
+  // Ignore another agent's alert (it has no topic), because it only affects what that agent can
+  // observe.
+  return !BLINDING.includes(source.code) || source.topic !== undefined
 }

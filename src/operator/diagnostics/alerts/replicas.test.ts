@@ -42,13 +42,16 @@ interface Cluster {
   readonly a?: Partial<LocalReplicas>
   readonly b?: Partial<LocalReplicas> & { readonly status?: 'failed' }
   readonly both?: Partial<LocalReplicas>
-  /** Null: no balancer is alive. */
+  /** Null means that no load balancer is alive. */
   readonly demand?: Partial<Demand> | null
   readonly override?: number
   readonly facts?: Otherwise
 }
 
-/** The facts of `muster why web` on lb-1. The hosts a and b have three and two replicas. */
+/**
+ * Returns the facts for `muster why web` on lb-1. By default, host `a` runs three replicas and host `b`
+ * runs two.
+ */
 function factsOf(cluster: Cluster) {
   const demands = cluster.demand === null ? [] : [{ ...DEMAND, ...cluster.demand }]
   const host = (name: string, local: LocalReplicas, status: Peer['status'] = 'alive') => ({

@@ -1,18 +1,21 @@
-/** Helpers that examine the replicas of a service. Both the rules and the alert texts use them. */
+/** Helpers that the alert rules and messages use to examine the replicas of a service. */
 import { memoize, sumOf } from '../../../base/tools/index.ts'
 import type { UnschedulableReason } from '../../../cluster/tags/local-replicas.ts'
 import type { DemandAlert, ReplicaHost, Replicas } from '../../../replicas/autoscaler/index.ts'
 import type { Case, Named, ReplicasCase } from './cases.ts'
 
 /**
- * True if replicas are missing, and no host can start one. A host that is still pulling the image counts
- * as able to start one.
+ * Returns true if replicas are missing and no host can start one. A host that is still pulling the
+ * image counts as able to start a replica.
  */
 export function isBlocked(replicas: Replicas): boolean {
   return replicas.serving + replicas.starting < replicas.desired && hasNoCapacity(replicas)
 }
 
-/** Returns the drained hosts whose replicas must stay, because no other host can take them. */
+/**
+ * Returns the drained hosts whose replicas have to keep running because no other host can take them
+ * over.
+ */
 export function stuckHosts(replicas: Replicas): ReplicaHost[] {
   const others = replicas.hosts.filter(({ isDrained }) => !isDrained)
   const isStuck =
@@ -28,8 +31,8 @@ export function hostsWith(
 }
 
 /**
- * True if the autoscaler reports the alert `title`. While the number of replicas is set by hand, only
- * `at-max` and `hosts-busy` are relevant, and other alerts are ignored.
+ * Returns true if the autoscaler reports the alert `title`. While the number of replicas is set
+ * manually, all alerts except `at-max` and `hosts-busy` are ignored.
  */
 export function hasDemandAlert({ replicas }: ReplicasCase, title: DemandAlert): boolean {
   const isUseful = !isSetByHand(replicas) || title === 'at-max' || title === 'hosts-busy'
@@ -41,7 +44,8 @@ export function isSetByHand(replicas: Replicas | undefined): boolean {
 }
 
 /**
- * True if the pool may be empty on purpose: its service scales to zero, or is set to 0 replicas by hand.
+ * Returns true if the pool may be empty on purpose, because its service can scale to zero or was
+ * manually set to 0 replicas.
  */
 export function maySleep({ facts, name }: Named): boolean {
   const replicas = facts.scaled.find(({ pool }) => pool === name)
@@ -49,7 +53,7 @@ export function maySleep({ facts, name }: Named): boolean {
   return isSetByHand(replicas) ? replicas.desired === 0 : replicas.min === 0
 }
 
-/** Returns the services with `scale` that the case's member has, or had before it failed. */
+/** Returns the services with a `scale` setting that the case's member runs, or ran before it failed. */
 export function sharedBy({ facts, member }: Case): readonly Replicas[] {
   return (member && byHost(facts.scaled).get(member.name)) ?? []
 }
@@ -62,7 +66,7 @@ const byHost = memoize((all: readonly Replicas[]) => {
   return found
 })
 
-/** Returns the service with `scale` of which the case's instance is a replica, such as `web` for `web.2`. */
+/** Finds the scaled service that the case's instance is a replica of, such as `web` for `web.2`. */
 export function replicasOfInstance({ facts, service }: Case): Replicas | undefined {
   const names = [service?.name, service?.name.replace(/\.\d+$/, '')]
   return facts.scaled.find(

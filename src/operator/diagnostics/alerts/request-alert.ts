@@ -1,7 +1,9 @@
-/** The codes and fields of the alerts that this balancer derives from its own requests. */
+/**
+ * The codes and fields of the alerts that this load balancer derives from the requests that it handles.
+ */
 import type { NotableVisitors } from '../../../balancer/haproxy/index.ts'
 
-/** Why some requests of a pool have failed. */
+/** The reason why some requests to a pool failed. */
 export interface RequestCause {
   readonly code:
     | LastingCause
@@ -10,15 +12,15 @@ export interface RequestCause {
     | 'request-abandoned'
     | 'error-response'
   readonly pool: string
-  /** The affected requests, such as `GET /export`, the most frequent first. */
+  /** The affected requests, such as `GET /export`, with the most frequent first. */
   readonly requests: readonly string[]
   /** The shortest duration of these requests. */
   readonly tookMs: number
 }
 
 /**
- * The causes of failed requests that an operator can fix by a setting or a repair. Each one stays an
- * alert for ten minutes.
+ * The causes of failed requests that an operator can fix by changing a setting or making a repair. Each
+ * of them remains an alert for ten minutes.
  */
 export const LASTING_CAUSES = [
   'request-crashes',
@@ -31,7 +33,10 @@ type LastingCause = (typeof LASTING_CAUSES)[number]
 
 export type RequestAlert =
   | (RequestCause & { readonly code: LastingCause })
-  /** `failed` of a pool's last `requests` have failed. `isWidespread`: for many visitors. */
+  /**
+   * Of the pool's most recent `requests` requests, `failed` have failed. `isWidespread` is true if many
+   * clients were affected.
+   */
   | {
       readonly code: 'requests-fail'
       readonly pool: string
@@ -40,23 +45,32 @@ export type RequestAlert =
       readonly isWidespread: boolean
       readonly cause?: RequestCause | undefined
     }
-  /** In the last ten minutes, HAProxy has refused many requests that were too large, or not HTTP. Its log does not tell which. */
+  /**
+   * In the last ten minutes, HAProxy rejected many requests that were either too large or not HTTP. Its
+   * log doesn't distinguish the two.
+   */
   | { readonly code: 'request-too-large'; readonly refused: number }
   /** All servers of the pool have reached their `maxconn`. */
   | { readonly code: 'requests-queue'; readonly pool: string; readonly queued: number }
-  /** HAProxy is nearly `full`, or has `refused` connections for that reason in the last 10 s. */
+  /**
+   * HAProxy is close to its connection limit (`full`), or it refused connections in the last 10 s
+   * because of that limit (`refused`).
+   */
   | {
       readonly code: 'connections-full'
       readonly full: NotableVisitors['full']
       readonly refused: number
     }
-  /** The requests of an address have blocked or flooded a server, or have failed by `client_limits`. */
+  /**
+   * Requests from one client address have blocked or flooded a server, or were refused because of
+   * `client_limits`.
+   */
   | {
       readonly code: 'client-limited'
       readonly address: string
       readonly pool: string
       readonly offence: 'blocked' | 'flooded' | 'refused'
-      /** More addresses that are limited. */
+      /** The other client addresses that are being limited. */
       readonly others: readonly string[]
     }
   /** Most requests come with `X-Forwarded-For` from addresses that are not in `trusted_proxies`. */

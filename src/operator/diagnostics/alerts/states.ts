@@ -1,4 +1,7 @@
-/** Says what a server, a pool or a node does while it has no fault. A good state is no alert. */
+/**
+ * Describes the state of a server, pool or node that has no fault. Healthy states are not reported as
+ * alerts.
+ */
 import { age, count, ifKnown, isFault, say } from '../../../base/tools/index.ts'
 import { isBalancer } from '../../../cluster/tags/index.ts'
 import { NO_SITE_POOL } from '../../../balancer/pool/index.ts'
@@ -16,21 +19,24 @@ import { ago, nameAndTraffic } from './rules/parts.ts'
 import { type PoolCase, poolRule, poolSummary } from './rules/pools.ts'
 import { endedText, theService } from './rules/services.ts'
 
-/** The alerts about a subject, the states of its parts without a fault, and the alerts of its pools. */
+/**
+ * The result of `muster why`: the alerts about the subject, descriptions of its parts that have no
+ * fault, and the alerts of its pools.
+ */
 export interface Answer {
   readonly alerts: readonly ActiveAlert[]
   readonly states: readonly string[]
   readonly related: readonly ActiveAlert[]
 }
 
-/** Answers `muster why`. All lists are empty if nothing matches the search term. */
+/** Builds the result of `muster why`. All lists are empty if nothing matches the search term. */
 export function answerFrom(facts: Facts): Answer {
   if (!isAboutNode(facts)) return { ...searchedAlerts(facts), states: searchedStates(facts) }
   const alerts = alertsOf(facts)
   return { alerts, states: alerts.some(isFault) ? [] : [nodeState(facts)], related: [] }
 }
 
-/** True if the question is about this node as a whole, or about its HAProxy. */
+/** Returns true if the query is about this node as a whole, or about its HAProxy. */
 function isAboutNode({ searchTerm, node, balancer, services, servers }: Facts): boolean {
   if (searchTerm === undefined || (searchTerm === 'haproxy' && balancer !== undefined)) return true
   return searchTerm === node && services.every(({ name }) => name === 'haproxy') && servers.length === 0
@@ -40,7 +46,8 @@ function searchedStates(facts: Facts): string[] {
   const { replicas, pools } = searchedIn(facts)
   const cases = makeCases(facts)
   const addresses = addressesIn(facts)
-  const hasRefusal = cases.some(({ labeled }) => labeled?.isBlocked) // its alert says more
+  // The container's alert then gives a better explanation.
+  const hasRefusal = cases.some(({ labeled }) => labeled?.isBlocked)
   const unserved = (facts.routes ?? []).filter(({ pool }) => pool === NO_SITE_POOL && !hasRefusal)
   const states = [
     replicas && replicasSentence(replicas),
@@ -64,13 +71,17 @@ function nodeState(facts: Facts): string {
   const { node, balancer, cluster } = facts
   const pools = poolCases(facts).filter(({ name }) => !facts.unusedPools?.includes(name))
   const ready = facts.services.filter(({ state, name }) => state === 'ready' && name !== 'haproxy')
-  const services = [...new Set(ready.map(({ name }) => name))] // during a restart, a service has two instances
+  // Remove duplicates, because a service has two instances during a restart.
+  const services = [...new Set(ready.map(({ name }) => name))]
   const held = facts.addresses.filter(({ active }) => active.includes(node)).map(({ ip }) => ip)
   const haproxy = ifKnown`HAProxy ${balancer?.version} is ${balancer?.haproxy}, `
   return say`${node} has no warnings: ${ifKnown`${pools.map(poolSummary)}, `}${haproxy}${ifKnown`it holds ${held}, `}${ifKnown`ready: ${services}, `}${count(cluster.alive, 'member')} alive`
 }
 
-/** Describes a server, its service or its member. Undefined if an alert does that. */
+/**
+ * Describes the state of a server, its service or its member. Returns undefined if an alert already
+ * describes it.
+ */
 export function stateOf(about: Case): string | undefined {
   const alerts = caseAlerts(about)
   if (alerts.some(alert => isFault(alert) || ['drained', 'container-out'].includes(alert.code)))

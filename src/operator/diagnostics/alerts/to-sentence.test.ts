@@ -49,7 +49,7 @@ test('each code gives one short, printable line, whatever its fields contain', (
     fc.property(fc.array(value, { minLength: 1 }), values => {
       let next = 0
       for (const [key, code] of codes) {
-        // Each field that a sentence reads gets the next of the values.
+        // Each field that a sentence reads gets the next generated value.
         const read = (_: object, field: string) => {
           if (field === key) return code
           return field in tables ? undefined : values[next++ % values.length]

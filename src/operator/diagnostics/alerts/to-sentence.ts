@@ -1,4 +1,6 @@
-/** Joins the sentences of all modules, for reports, the event log and the log. */
+/**
+ * Combines the message tables of all modules, for use in reports, the event log and the agent's log.
+ */
 import { CERTIFICATE_SENTENCES, type CertificateMessage } from '../../../balancer/acme/sentences.ts'
 import { type Log, type LogFields, sentenceMaker } from '../../../base/tools/index.ts'
 import { type Rollout, ROLLOUT_SENTENCES } from '../../../replicas/rollout/sentences.ts'
@@ -14,7 +16,7 @@ import { SERVICE_REASONS, type ServiceMessage } from '../../../host/supervisor/s
 import { MOVE_SENTENCES, type MoveMessage } from '../../../balancer/vip/sentences.ts'
 import { type ModuleAlert, RAISED_ALERTS } from './rules/raised.ts'
 
-/** Any message that has a field `code`. */
+/** Any message that has a `code` field. */
 export type CodedMessage =
   | ModuleAlert
   | Reason
@@ -29,8 +31,8 @@ export type CodedMessage =
   | Rollout
 
 /**
- * The tables of sentences. Each key names the field of a message whose value selects the sentence in
- * that table.
+ * The tables of sentences, keyed by the name of a message field. The value of that field selects a
+ * sentence from the table.
  */
 export const SENTENCES = {
   code: {
@@ -54,7 +56,10 @@ export const toSentence = sentenceMaker<
   CodedMessage | Detection | MissingSetting | Pick<DriftReport, 'outcome'>
 >(SENTENCES)
 
-/** Returns the two fields that reports and event log records have: the message, and its sentence. */
+/**
+ * Returns the two fields in which reports and event log records store a reason: `why` is the coded
+ * message, and `reason` is its sentence.
+ */
 export function reasonFields<R extends CodedMessage>(
   why: R,
 ): { readonly reason: string; readonly why: R } {
@@ -62,7 +67,8 @@ export function reasonFields<R extends CodedMessage>(
 }
 
 /**
- * Wraps a log. A log field that holds a message with a known code is written as that message's sentence.
+ * Wraps a logger so that any field that holds a message with a known code is logged as that message's
+ * sentence.
  */
 export function logWithSentences(log: Log): Log {
   const convert = (fields: LogFields) =>

@@ -1,14 +1,14 @@
 /**
- * Records when the agent last ran, because a killed agent writes no last record. The agent keeps
- * updating the modification time of two files, and the next agent reads these times.
+ * Records when the agent was last running, because an agent that is killed can't write a final record.
+ * The agent regularly updates the modification time of two files, and the next agent reads these times.
  */
 import { stat, utimes, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
 const NAME = 'alive'
 /**
- * The pause between two updates of the file in `state_dir`. A boot empties `run_dir`. Then the time of
- * the last beat can be too early by this much.
+ * The interval between updates of the file in `state_dir`. A reboot empties `run_dir`, so after a
+ * reboot the time of the last heartbeat can be too early by up to this much.
  */
 const DISK_PAUSE_MS = 10_000
 
@@ -22,20 +22,23 @@ export class Heartbeat {
     this.#onDisk = join(state_dir, NAME)
   }
 
-  /** Returns the wall clock time of the last beat of any agent. 0 if there was none. */
+  /**
+   * Returns the wall clock time of the last heartbeat of any agent on this host, or 0 if there was
+   * none.
+   */
   async read(): Promise<number> {
     const timeOf = async (path: string) => (await stat(path).catch(() => undefined))?.mtimeMs ?? 0
     return Math.round(Math.max(await timeOf(this.#inMemory), await timeOf(this.#onDisk)))
   }
 
-  /** True if the host has booted since the last beat. */
+  /** Returns true if the host has rebooted since the last heartbeat. */
   async hasBooted(): Promise<boolean> {
     return (await stat(this.#inMemory).catch(() => undefined)) === undefined
   }
 
   /**
-   * Records that the agent runs at `atMs`. Never throws. If the files cannot be written, the next agent
-   * uses the time of the last alert in the event log.
+   * Records that the agent is running at `atMs`. This method never throws. If the files can't be
+   * written, the next agent falls back to the time of the last alert in the event log.
    */
   async beat(atMs: number): Promise<void> {
     await touch(this.#inMemory, atMs)

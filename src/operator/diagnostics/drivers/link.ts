@@ -2,9 +2,9 @@ import { existsSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 
 /**
- * Returns a function that tells whether the network interface of `ip` is down, or has no cable. It
- * detects that because the system no longer lists such an interface. The function returns false if no
- * interface ever had the address, for example behind NAT.
+ * Returns a function that reports whether the network interface that has the address `ip` is down or
+ * unplugged. This works because the system stops listing such an interface. The function returns false
+ * if no interface ever had the address, for example behind NAT.
  */
 export function watchLink(ip: string): () => boolean {
   let name: string | undefined
@@ -15,12 +15,12 @@ export function watchLink(ip: string): () => boolean {
         Object.keys(interfaces).find(key => interfaces[key]?.some(own => own.address === ip)) ?? name
       return name !== undefined && interfaces[name] === undefined
     } catch {
-      return false // no file descriptor is free
+      return false // Listing the interfaces fails if there is no free file descriptor.
     }
   }
 }
 
-/** True if `muster deploy` has set WireGuard up on this host. */
+/** Returns true if `muster deploy` has set up WireGuard on this host. */
 export function hasTunnel(): boolean {
   return existsSync('/etc/muster/tunnel.json')
 }

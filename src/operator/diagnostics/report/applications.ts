@@ -1,4 +1,7 @@
-/** Describes the applications of this balancer: their releases, their deploys, and their replicas on all hosts. */
+/**
+ * Describes the applications on this load balancer: their releases, their deploys, and their replicas
+ * on all hosts.
+ */
 import {
   alertsIn,
   type ApplicationReport,
@@ -33,7 +36,10 @@ interface ApplicationListDeps {
   readonly reports: () => readonly ApplicationReport[]
   readonly schedules: () => readonly ScheduleReport[]
   readonly volumes: () => readonly VolumeReport[]
-  /** @throws if the file cannot be read */
+  /**
+   * Reads a release from disk.
+   * @throws if the release's file can't be read
+   */
   readonly readRelease: (application: string, id: string) => Release
   readonly ports: () => {
     readonly httpPort: number | undefined
@@ -42,15 +48,18 @@ interface ApplicationListDeps {
 }
 
 const DEPLOYS_MAX = 10
-/** A new agent looks for deploys in this many commands of the event log. */
+/** When the agent starts, it searches this many command records in the event log for deploys. */
 const RECORDS_MAX = 1_000
 const ASK_MS = 3_000
 
 export class ApplicationList {
   readonly #deps: ApplicationListDeps
-  /** The deploys that the event log has, by application. The newest is first. */
+  /** The deploys found in the event log, by application, newest first. */
   readonly #recorded = new Map<string, readonly ReportDeploy[]>()
-  /** The active release of each application. Its file never changes, and the report is made many times a second. */
+  /**
+   * A cache of each application's active release. A release's file never changes, and the report is
+   * built many times per second.
+   */
   readonly #releases = new Map<string, { readonly id: string; readonly release: Release }>()
 
   constructor(deps: ApplicationListDeps) {
@@ -64,13 +73,16 @@ export class ApplicationList {
     scope.defer(eventLog.listeners.add(record => this.#add(record, { isOld: false })))
   }
 
-  /** Returns undefined if there is no application. */
+  /** Lists the applications, or returns undefined if there are none. */
   list(): ReportApplication[] | undefined {
     const all = this.#deps.reports().flatMap(own => this.#describe(own) ?? [])
     return all.length === 0 ? undefined : all
   }
 
-  /** Lists the sites that can be requested by name, which a wildcard can't. */
+  /**
+   * Lists the sites to which a request can be sent. Wildcard domains are left out, because they don't
+   * name a specific site.
+   */
   sites({ scale = [] }: Pick<ReportMoment['report'], 'scale'>) {
     return this.#deps.reports().flatMap(own =>
       this.#domainsOf(own)
@@ -83,7 +95,11 @@ export class ApplicationList {
     )
   }
 
-  /** Answers `GET /v1/application`. Asks the application's hosts for their services. @throws NotFoundError */
+  /**
+   * Builds the response to `GET /v1/application`, and queries the application's hosts for their
+   * services.
+   * @throws NotFoundError if this load balancer doesn't have the application, or missed a restore of it
+   */
   async statusOf(name: string, { report, traffic }: ReportMoment): Promise<ApplicationStatus> {
     const own = this.#deps.reports().find(other => other.name === name)
     const application = own && this.#describe(own)
@@ -126,12 +142,16 @@ export class ApplicationList {
     }
   }
 
-  /** @param isOld true for a record of an earlier agent. If its deploy still runs, a new record follows */
+  /**
+   * Adds the deploy in an event log record to the list of deploys. Other records are ignored.
+   * @param isOld true if an earlier agent wrote the record. A deploy that was running then is marked as
+   *   `unknown`, and a new record follows if it is still running.
+   */
   #add(record: EventLogRecord, { isOld }: { isOld: boolean }): void {
     if (record.kind !== 'command' || record.deploy === undefined) return
     const { application, number, offer, reason, buildLines } = record.deploy
     const known = this.#recorded.get(application) ?? []
-    // At its end, a deploy is no longer offered.
+    // The final record of a deploy has no offer, so take the details from the deploy's earlier record.
     const begun = offer ?? known.find(deploy => deploy.number === number)
     if (begun === undefined) return
     const outcome = isOld && record.deploy.outcome === 'running' ? 'unknown' : record.deploy.outcome
@@ -141,7 +161,10 @@ export class ApplicationList {
     )
   }
 
-  /** The host's own list of complete deploys counts more than what a job has reported. */
+  /**
+   * Lists an application's deploys and builds, newest first. The host's own list of complete deploys
+   * takes precedence over what a deploy job reported.
+   */
   #deploysOf({ name, complete }: ApplicationReport): ReportDeploy[] {
     const building = this.#deps.builds.deploysOf(name)
     const sure = complete.map(
@@ -153,7 +176,10 @@ export class ApplicationList {
     return newestOf([...(this.#recorded.get(name) ?? []), ...building, ...sure])
   }
 
-  /** Returns undefined for an application that is removed, or was never deployed. */
+  /**
+   * Describes an application for the report. Returns undefined if the application was removed or never
+   * deployed.
+   */
   #describe(own: ApplicationReport): ReportApplication | undefined {
     const [complete] = own.complete
     const [last] = this.#deploysOf(own)
@@ -197,7 +223,7 @@ export class ApplicationList {
         this.#releases.set(name, { id, release: this.#deps.readRelease(name, id) })
       return this.#releases.get(name)?.release
     } catch {
-      return undefined // the application has an alert for it
+      return undefined // One of the application's alerts already reports this error.
     }
   }
 
@@ -231,7 +257,10 @@ export class ApplicationList {
   }
 }
 
-/** Sorts deploys, and keeps the last entry for each number. */
+/**
+ * Returns the latest `DEPLOYS_MAX` deploys, newest first. If several entries have the same deploy
+ * number, the last one wins.
+ */
 function newestOf(deploys: readonly ReportDeploy[]): ReportDeploy[] {
   return [...new Map(deploys.map(deploy => [deploy.number, deploy])).values()]
     .sort((a, b) => b.number - a.number)
@@ -239,7 +268,10 @@ function newestOf(deploys: readonly ReportDeploy[]): ReportDeploy[] {
     .map(deploy => ({ ...deploy, release: releaseNameOf(deploy.release) }))
 }
 
-/** @param facts undefined if the host has not answered */
+/**
+ * Lists the replicas of `service` on one host.
+ * @param facts undefined if the host did not respond
+ */
 function replicasOn(
   host: string,
   facts: HostFacts | undefined,
@@ -258,7 +290,11 @@ function replicasOn(
   })
 }
 
-/** @param domain a host name, with or without a path */
+/**
+ * Builds a URL.
+ * @param domain a domain, optionally followed by a path
+ * @param port a suffix such as `:8443`, or an empty string for the default port
+ */
 function urlOf(scheme: string, domain: string, port: string): string {
   return `${scheme}://${domain.replace(/\/|$/, end => port + end)}`
 }

@@ -1,4 +1,7 @@
-/** The builds that `muster deploy` tells this balancer of. One that fails becomes a deploy in the event log. */
+/**
+ * Tracks the builds that `muster deploy` reports to this load balancer. A failed build is recorded in
+ * the event log as a failed deploy.
+ */
 import type { EventLog } from '../../../base/event-log/index.ts'
 import { type Clock, shell } from '../../../base/tools/index.ts'
 import type { ReportDeploy, ReportJob } from '../../../cluster/api/index.ts'
@@ -10,7 +13,10 @@ interface Build extends BuildProgress {
   readonly heardAtMs: number
 }
 
-/** A build reports each 2 s. It ends with its command. */
+/**
+ * A build that reports nothing for this long is assumed to have been interrupted along with its
+ * `muster deploy` command. A running build reports every 2 s.
+ */
 const SILENCE_MS = 30_000
 const BUILDS_MAX = 100
 
@@ -68,7 +74,10 @@ export class Builds {
   }
 }
 
-/** A build has no release yet. Its number is its time, like that of a deploy. */
+/**
+ * Describes a build in the form of a deploy's offer. The release is empty because none exists yet, and
+ * the number is the start time in seconds, as for a deploy.
+ */
 function offerOf({ commit, subject, user, atMs }: Build) {
   return { number: Math.floor(atMs / 1_000), release: '', commit, subject, user, atMs }
 }

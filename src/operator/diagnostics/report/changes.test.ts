@@ -5,7 +5,10 @@ import { alertWith } from '../../../../test/support/sample-facts.ts'
 import { Changes } from './changes.ts'
 import { ContainerChanges } from './container-changes.ts'
 
-/** @param entries each with its second. @returns the rows, the oldest first */
+/**
+ * Returns the rows of the list of changes, oldest first.
+ * @param entries event log entries, each paired with its time in seconds
+ */
 function rowsOf(...entries: [second: number, entry: object][]): string[] {
   const changes = new Changes()
   for (const [index, [second, entry]] of entries.entries())

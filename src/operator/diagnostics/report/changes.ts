@@ -1,4 +1,4 @@
-/** Picks the event log's records that a person wants to see on the dashboard. */
+/** Selects the event log records that are worth showing on the dashboard as recent changes. */
 import {
   type Alert,
   columnsOf,
@@ -22,18 +22,25 @@ const NAMED_MAX = 4
 type Change = ReportChange & {
   readonly isJoin?: boolean
   readonly isBegun?: boolean
-  /** Changes with the same key share a row even if their texts differ, as the stages of one alert do. */
+  /**
+   * Changes with the same key share one row even if their text differs, such as the stages of a single
+   * alert.
+   */
   readonly key?: string
 }
 type RecordOf<Kind> = Extract<EventLogRecord, { kind: Kind }>
 
 /**
- * The last changes in the cluster. A change that repeats is listed once, with a count such as `3 times`.
+ * The recent changes in the cluster. A change that repeats is listed once, with a count such as
+ * `3 times`.
  */
 export class Changes {
-  /** The newest is first. */
+  /** The changes, newest first. */
   #list: (Change & { readonly times: number })[] = []
-  /** The last deploys that are not complete. The newest is first. */
+  /**
+   * The latest deploy of each application, if that deploy is still running or did not complete. The
+   * newest is first.
+   */
   #tries: { readonly application: string; readonly startMs: number; readonly endMs: number }[] = []
 
   add(record: EventLogRecord): void {
@@ -43,7 +50,8 @@ export class Changes {
   }
 
   addChange(change: Change): void {
-    // The end of a command replaces its start. Other outcomes are different changes.
+    // The record of a command's end replaces the record of its start. Otherwise, records with different
+    // outcomes are separate changes.
     const earlier = this.#list.find(
       ({ key, what, why, atMs, isBegun }) =>
         change.atMs - atMs < HOUR_MS &&
@@ -81,7 +89,11 @@ export class Changes {
       outcome === 'complete' ? others : [{ application, ...span }, ...others].slice(0, CHANGES_MAX)
   }
 
-  /** The crash of a release that is tried ends because the hosts go back. Nobody has resolved it. */
+  /**
+   * Returns true if a resolved alert began during a deploy that did not complete. Such an alert, for
+   * example a crash of the new release, clears because the hosts roll back, so it shouldn't be listed
+   * as resolved.
+   */
   #endsWithDeploy({ event, alert, at }: RecordOf<'alert'>): boolean {
     const { id = '', sinceMs = at } = (alert ?? {}) as Partial<Alert>
     const names = id.split(' ').map(applicationOf)
@@ -101,7 +113,8 @@ export class Changes {
         ? undefined
         : { what: 'notify could not send its message', why: how, who: '', isFault: true }
     if (record.kind === 'command' && record.isRoutine) return undefined
-    // A deploy that runs is a job, and a complete one has a record of its release.
+    // Skip running and complete deploys. A running deploy is listed as a job, and a complete deploy has
+    // a separate record for its release.
     if (record.kind === 'command' && record.deploy !== undefined) {
       const { outcome, reason = '' } = record.deploy
       if (outcome === 'running' || outcome === 'complete') return undefined
@@ -126,7 +139,8 @@ export class Changes {
     }
     if (record.kind === 'scale' && record.after !== undefined)
       return { what, why, who: '', isFault: false }
-    // Two active balancers, or none, also have an alert.
+    // List only moves of a virtual IP. If two load balancers or none are active, an alert already
+    // reports that.
     if (record.kind === 'address' && record.why.code === 'vip-moved')
       return { what, why, who: '', isFault: false }
     if (record.kind === 'agent' && record.event === 'started')
@@ -148,14 +162,15 @@ function alertChange({ event, alert, at }: RecordOf<'alert'>): Omit<Change, 'atM
     const why = `after ${formatAge(at - sinceMs)}`
     return { key: `resolved ${id}`, what: `Resolved: ${summary}`, why, who: '', isFault: false }
   }
-  // A later warning with the same ID must not replace the row of an outage.
+  // Include the severity in the key, so that a later warning with the same ID doesn't replace the row
+  // of an outage.
   const change = { key: `${severity} ${id}`, what: summary, who: '', isFault: true }
   return severity === 'critical' ? { ...change, why: severity, isOutage: true } : { ...change, why: '' }
 }
 
 /**
- * Describes which settings a command has changed. The receipt's id is left out, because repeated applies
- * could otherwise not be merged into one row.
+ * Describes which settings a command changed. The receipt's ID is left out so that repeated runs of
+ * `muster apply` can be merged into one row.
  */
 function settingsText({ command, settings = [] }: RecordOf<'command'>): Pick<Change, 'what' | 'why'> {
   if (settings.length === 0)
@@ -168,7 +183,10 @@ function namesText(names: readonly string[]): string {
   return `${names.slice(0, NAMED_MAX).join(', ')}${names.length > NAMED_MAX ? ' and more' : ''}`
 }
 
-/** Makes `4 hosts joined` from a run of joins. @param changes the newest first */
+/**
+ * Merges consecutive joins into a single change, such as `4 hosts joined`.
+ * @param changes sorted with the newest first
+ */
 function mergeJoins(changes: readonly Change[]): ReportChange[] {
   const runs: { readonly newest: ReportChange; count: number }[] = []
   for (const [index, { isJoin, isBegun: _, key: _key, ...change }] of changes.entries()) {

@@ -27,7 +27,7 @@ import {
 } from '../traffic/cluster-metrics.ts'
 import { absenceText } from '../../../balancer/metrics/sentences.ts'
 
-/** Shows the counts of all balancers in the forms of the API. */
+/** Converts the traffic counts of all load balancers into the formats that the API returns. */
 export class ClusterTraffic {
   readonly #clock: Clock
   readonly #counts: CountsExchange
@@ -37,12 +37,15 @@ export class ClusterTraffic {
     this.#counts = counts
   }
 
-  /** Sets the report's pools, which supply the ids of the servers. */
+  /** Sets the pools of the current report, from which the server IDs are taken. */
   setPools(pools: readonly ReportPool[]): void {
     this.#counts.pools = pools
   }
 
-  /** Asks the other balancers for their newest counts. Never throws, and waits only a moment. */
+  /**
+   * Fetches the latest counts from the other load balancers. It waits only briefly for them, and never
+   * throws.
+   */
   ask(withServers = true): Promise<void> {
     return this.#counts.ask(withServers)
   }
@@ -66,7 +69,7 @@ export class ClusterTraffic {
     }
   }
 
-  /** Collects the metrics of all balancers, including this one. */
+  /** Collects the metrics of all load balancers, including this one. */
   async metrics(query: MetricQuery): Promise<AllMetrics> {
     return allMetricsOf(query, this.#clock.wallMs(), await this.#counts.inRange(query))
   }

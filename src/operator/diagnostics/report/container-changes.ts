@@ -3,20 +3,21 @@ import { groupBy } from '../../../base/tools/index.ts'
 import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 
 /**
- * For this long after a host is first seen, its containers are not listed as changes. They may have been
- * running for a long time already.
+ * For this long after a host is first seen, its containers are not listed as changes, because they may
+ * already have been running for a long time.
  */
 const FIRST_LIST_MS = 15_000
 const NAMED_MAX = 4
 
-/** Finds the containers with labels that have started or stopped. The event log does not have that. */
+/** Detects when labeled containers start or stop. The event log doesn't record these events. */
 export class ContainerChanges {
-  /** The alive hosts, each with the names of its running containers. */
+  /** The hosts that are alive, each with the names of its running containers. */
   #hosts = new Map<string, { readonly sinceMs: number; readonly running: readonly string[] }>()
 
   /**
-   * Returns the containers that have started or stopped since the last call, as changes.
-   * @param alive the names of the alive members
+   * Returns the containers that have started or stopped since the previous call, as changes for the
+   * report.
+   * @param alive the names of the members that are alive
    */
   since(
     labeledServers: readonly LabeledServerStatus[],
@@ -28,7 +29,8 @@ export class ContainerChanges {
     this.#hosts = new Map()
     return alive.flatMap(host => {
       const { sinceMs = atMs, running: earlier = [] } = before.get(host) ?? {}
-      // A container that the balancer refuses has no address here, although it still runs.
+      // A container that the load balancer refuses has no address here even though it is still running,
+      // so don't treat it as stopped.
       const running = byHost
         .get(host)
         ?.filter(

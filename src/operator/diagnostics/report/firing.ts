@@ -1,12 +1,15 @@
 import type { Alert } from '../../../cluster/api/index.ts'
 
 /**
- * An alert that is away for up to this long has not ended. For example, a server that keeps crashing is
- * up for a moment after each restart.
+ * An alert that disappears for up to this long is still treated as the same alert. For example, a
+ * server that keeps crashing is briefly up after each restart.
  */
 export const PAUSE_MS_MAX = 3_000
 
-/** Applies `for`, as Prometheus does: an alert fires when its condition has held for long enough. Pure. */
+/**
+ * Implements the `for` clause of Prometheus: an alert fires once its condition has been true for long
+ * enough. This class does no I/O.
+ */
 export class Firing {
   readonly #active = new Map<
     string,
@@ -14,8 +17,10 @@ export class Firing {
   >()
 
   /**
-   * @param alerts all alerts whose conditions hold now
-   * @returns those that fire, each with its start
+   * Updates the timers of the alerts.
+   * @param alerts all alerts whose conditions are currently true
+   * @returns the alerts that are firing, with `sinceMs` set to the time at which their condition became
+   *   true
    */
   update<T extends Alert & { readonly forMs?: number | undefined }>(
     alerts: readonly T[],

@@ -10,25 +10,33 @@ interface GapsDeps {
 }
 
 /**
- * The longest normal pause between two beats. A longer pause means that the agent was frozen. A normal
- * pass takes up to 5 s while HAProxy does not answer.
+ * The longest normal pause between two heartbeats. A longer pause means that the agent was frozen. The
+ * limit allows for a pass that takes up to 5 s while HAProxy isn't responding.
  */
 const PAUSE_MS_MAX = 8_000
 
-/** Records the times in which the agent of this balancer did not run: it had ended, or it was frozen. */
+/**
+ * Records the periods during which this load balancer's agent was not running, because it had exited or
+ * was frozen.
+ */
 export class Gaps {
   readonly #deps: GapsDeps
-  /** The time of the last beat. It is undefined until `start` has read the beat of the previous agent. */
+  /**
+   * The time of the last heartbeat. Undefined until `start` has read the previous agent's heartbeat.
+   */
   #beatAtMs: number | undefined
 
   constructor(deps: GapsDeps) {
     this.#deps = deps
   }
 
-  /** Finds the gap since the previous agent. Call it just before the first report. @returns its length, or 0 */
+  /**
+   * Records the gap since the previous agent last ran. Call this just before the first report.
+   * @returns the length of the gap in milliseconds, or 0 if there was no previous agent
+   */
   async start(): Promise<number> {
     const { eventLog, heartbeat, clock } = this.#deps
-    const before = eventLog.lastIndex + 1 // later records are this agent's own
+    const before = eventLog.lastIndex + 1 // Any later records were written by this agent.
     const [last] = (await eventLog.read({ kinds: ['alert'], before, limit: 1 })).records
     const sinceMs = Math.max(await heartbeat.read(), last?.at ?? 0)
     if (sinceMs > 0 && sinceMs < clock.wallMs()) this.#add(sinceMs)
@@ -38,8 +46,8 @@ export class Gaps {
   }
 
   /**
-   * Records that the agent is running, and reports a gap if the last beat is too long ago. Call this
-   * each second.
+   * Records that the agent is running, and logs a gap if the last heartbeat was too long ago. Call this
+   * every second.
    */
   beat(): void {
     const { clock, heartbeat } = this.#deps

@@ -11,7 +11,7 @@ interface HostsDeps {
   readonly peers: Pick<PeerRequests, 'ask' | 'canAsk'>
 }
 
-/** The time limit for a response. It is short, because a person waits. */
+/** The timeout for a member's response. It is short because a user is waiting. */
 const RESPONSE_MS_MAX = 3_000
 
 interface Known {
@@ -22,9 +22,9 @@ interface Known {
 }
 
 /**
- * The time after which a member is asked for its version again: `perMember` times the number of members,
- * but at least `min`. Asking again is needed because gossip does not show an upgrade by
- * `muster handover`.
+ * How long a member's version is cached: `perMember` times the number of members, but at least `min`.
+ * The version has to be requested again because an upgrade with `muster handover` is not visible in
+ * gossip.
  */
 const AGE_MS = { min: 10_000, perMember: 200 }
 const WAIT_MS = 1_500
@@ -32,8 +32,8 @@ const QUESTIONS_AT_ONCE = 8
 const VERSION_PATTERN = /^[\w.+~-]{1,40}$/
 
 /**
- * Lists the members with their versions. Tags do not include the version, so each agent is asked for it,
- * but only when somebody requests the list.
+ * Lists the members with their versions. Tags don't include the version, so it is requested from each
+ * agent, but only when someone asks for the list.
  */
 export class Hosts {
   readonly #deps: HostsDeps
@@ -85,8 +85,8 @@ export class Hosts {
   }
 
   /**
-   * Asks the members whose version is unknown or old. Waits at most `WAIT_MS`. Responses that come later
-   * appear in the next list.
+   * Requests the version from each member whose version is unknown or stale, and waits at most
+   * `WAIT_MS`. Responses that arrive later appear in the next list.
    */
   async #askForVersions(): Promise<void> {
     const { serf, clock, peers } = this.#deps

@@ -15,7 +15,10 @@ const EMPTY = alertWith('pool', {
   cause: 'web',
 })
 
-/** Makes balancers whose real command appends each message to a file. */
+/**
+ * Creates a notifier for each load balancer. Their notification command really runs, and appends each
+ * message to a file.
+ */
 function openCluster(...nodes: string[]) {
   const folder = mkdtempSync(join(tmpdir(), 'notify-'))
   onTestFinished(() => rmSync(folder, { recursive: true }))
@@ -38,7 +41,7 @@ function openCluster(...nodes: string[]) {
     })
   const notifiers = nodes.map(start)
   let told = 0
-  /** Lets these alerts fire for some time. @returns the new messages */
+  /** Lets `alerts` fire for `seconds`, and returns the messages sent since the previous call. */
   const run = async (seconds: number, alerts: Alert[], unknown: string[] = []) => {
     for (let second = 0; second < seconds; second++) {
       clock.advance(1_000)

@@ -1,8 +1,10 @@
 /**
- * Runs the command `notify` when alerts begin or end, as Alertmanager does. Alerts that come together are
- * one message. The balancers share the last message that was sent, and each waits longer than the one
- * before it. So the first working balancer sends the message. If balancers cannot reach each other, each
- * of them sends it.
+ * Runs the `notify` command when alerts start or end, as Alertmanager does. Alerts that occur together
+ * are grouped into one message.
+ *
+ * To avoid duplicates, the load balancers share the last message that was sent, and each waits longer
+ * than the previous one before sending. As a result, the first working load balancer sends the message.
+ * If the load balancers can't reach each other, each of them sends it.
  */
 import * as z from 'zod'
 import {
@@ -29,19 +31,28 @@ import type { EventLog } from '../../../base/event-log/index.ts'
 import { SentAlert } from '../responses.ts'
 import { Firing, PAUSE_MS_MAX } from './firing.ts'
 
-/** The last message of any balancer: its wall clock time, and the alerts that were told and not resolved. */
+/**
+ * The last message that any load balancer sent: its wall clock time, and the alerts that have been
+ * reported and not yet resolved.
+ */
 export const NOTIFIED = z.object({ atMs: z.number(), alerts: z.array(SentAlert) })
 export type Notified = z.output<typeof NOTIFIED>
 
-/** The state of the cluster in one second. */
+/** The current state of the cluster, which the notifier receives once a second. */
 export interface NotifierInput {
-  /** The alerts that fire on any balancer. */
+  /** The alerts that are firing on any load balancer. */
   readonly alerts: readonly Alert[]
-  /** The ids of alerts that don't fire now, but whose end nobody has seen, for example because their host has failed. */
+  /**
+   * The IDs of alerts that aren't firing now but were never seen to end, for example because their host
+   * failed.
+   */
   readonly unknown: readonly string[]
-  /** This balancer's position among the balancers with `notify`, sorted by name. The first has 0. */
+  /**
+   * This load balancer's position among the load balancers that have `notify` set, sorted by name and
+   * counting from 0.
+   */
   readonly position: number
-  /** The last messages that the other balancers know. */
+  /** The last sent message, as known to each of the other load balancers. */
   readonly notified: readonly Notified[]
 }
 
@@ -51,50 +62,72 @@ interface NotifierDeps {
   readonly node: string
   readonly eventLog: Pick<EventLog, 'append'>
   readonly file: Pick<StateFile<Notified>, 'read' | 'write'>
-  /** The setting `notify` that is active. */
+  /** Returns the current value of the `notify` setting. */
   readonly command: () => string | undefined
-  /** The values that an error of the command must not show. */
+  /** Returns the secrets that must not appear in the command's error messages. */
   readonly secrets: () => readonly string[]
-  /** Makes the summary of some alerts, with a fresh count. Never rejects. */
+  /** Builds the summary of the given alerts, with an up-to-date request count. Never rejects. */
   readonly summaryOf: (alerts: readonly Alert[]) => Promise<Summary>
-  /** Says how many servers take traffic. A drain or a removal ends an alert, too, but brings no host back. */
+  /**
+   * Describes how many servers are in rotation. This is included when alerts are resolved, because a
+   * drain or a removal also resolves an alert without bringing the host back.
+   */
   readonly serversSummary: () => string
 }
 
-/** An alert is told after it has fired for this long, and its end after it has been gone for this long. */
+/**
+ * An alert is reported once it has been firing for this long, and is reported as resolved once it has
+ * been gone for this long.
+ */
 const GROUP_WAIT_MS = 10_000
-/** Gossip has waited about as long before it calls a host failed. */
+/**
+ * The wait before a `host-failed` alert is reported. It is shorter than for other alerts, because
+ * gossip has already waited about this long before declaring the host failed.
+ */
 const HOST_WAIT_MS = 5_000
 /**
- * A fault often brings further alerts, and they end one by one. So for this long, a message about more
- * alerts waits, and so does a message that only a part has ended. A worse status never waits.
+ * How long to hold back a message about additional alerts, or about only some alerts of a group being
+ * resolved. One fault often triggers several alerts, which then end one by one. A message about a worse
+ * status is never held back.
  */
 const GROUP_INTERVAL_MS = 60_000
-/** In this time, the balancer before this one must run its command, and this one must learn of that. */
+/**
+ * How long each load balancer waits for the one before it to run the command, and for the news of that
+ * to arrive.
+ */
 const PEER_WAIT_MS = 5_000
-/** The pauses before a failed command runs again. The network may have been the cause. */
+/** The backoff for retrying a failed command, which may have failed because of a network problem. */
 const RETRY_BACKOFF = { minMs: 30_000, maxMs: 300_000 }
 const MOVE_TRIES_MAX = 6
 const NAMED_MAX = 10
 const SENT_MAX = 200
 const MENTION = /@(?=(all|channel|everyone|here)\b)/g
-/** The `actor` of the event log records for the command `notify`. */
+/** The `actor` in the event log records of the `notify` command. */
 export const NOTIFY = 'notify'
 
 export class Notifier {
   readonly #deps: NotifierDeps
   readonly #stopped = new AbortController()
-  /** Times the alerts that are not told yet. After a message of any balancer, they wait anew. */
+  /**
+   * Tracks how long the unreported alerts have been firing. The timers restart whenever any load
+   * balancer sends a message.
+   */
   #waiting = new Firing()
-  /** Times the alerts that are less severe than they were told. */
+  /** Tracks how long alerts have been less severe than when they were reported. */
   readonly #lowered = new Firing()
-  /** The firing alerts that a told one has inhibited in the last minute. Counts of failed requests outlast their cause by that long. */
+  /**
+   * The firing alerts that were inhibited by an already reported alert within the last minute. They are
+   * remembered for a minute because the counts of failed requests outlast their cause by that long.
+   */
   readonly #inhibited = new Map<string, Pick<Alert, 'severity'> & { readonly atMs: number }>()
-  /** The last message. Its time is by the monotonic clock, because the wall clock can step back. */
+  /**
+   * The last message that was sent. Its time is on the monotonic clock, because the wall clock can jump
+   * backward.
+   */
   #notified: Notified | undefined
-  /** The time at which each alert of `#notified` has fired last. */
+  /** The time at which each alert in `#notified` was last seen firing. */
   #seenAtMs = new Map<string, number>()
-  /** The time of the last message, if it has told of new alerts. */
+  /** The time of the last message, if that message reported new alerts. */
   #groupAtMs = Number.NEGATIVE_INFINITY
   #updatedAtMs: number | undefined
   #dueSinceMs: number | undefined
@@ -111,17 +144,24 @@ export class Notifier {
     return last && { ...last, atMs: Math.round(last.atMs - clock.nowMs() + clock.wallMs()) }
   }
 
-  /** Loads the last message from the previous agent's file. Without that file, alerts are sent again. */
+  /**
+   * Loads the last sent message from the file that the previous agent wrote. If the file is missing,
+   * the firing alerts are reported again.
+   */
   async load(): Promise<void> {
     const { file, clock } = this.#deps
     const notified = await file.read().catch(() => undefined)
     this.#notified = notified && this.#byMonotonicClock(notified)
-    // This agent finds some alerts only after their `for`.
+    // Allow extra time before treating an alert as resolved, because this new agent only sees some
+    // alerts after their `for` duration has passed.
     const seenAtMs = clock.nowMs() + GROUP_WAIT_MS
     this.#seenAtMs = new Map(notified?.alerts.map(({ id }) => [id, seenAtMs]))
   }
 
-  /** Runs the command if a message is due, and resolves when it has ended. Call this each second. Never rejects. */
+  /**
+   * Runs the `notify` command if a message is due, and resolves once the command has exited. Call this
+   * every second. Never rejects.
+   */
   async update({ alerts, unknown, position, notified }: NotifierInput): Promise<void> {
     const { clock } = this.#deps
     const nowMs = clock.nowMs()
@@ -129,7 +169,8 @@ export class Notifier {
     for (const other of notified)
       if (other.atMs > (this.notified?.atMs ?? 0) && other.atMs <= Math.ceil(now.wallMs))
         this.#adopt(other)
-    // While this agent was stalled, it couldn't see whether an alert was gone.
+    // Don't count the time during which this agent was stalled, because it couldn't see whether an
+    // alert was gone.
     const gapMs = nowMs - (this.#updatedAtMs ?? nowMs)
     this.#updatedAtMs = nowMs
     if (gapMs > PAUSE_MS_MAX)
@@ -138,7 +179,8 @@ export class Notifier {
     const faults = alerts.filter(isFault)
     for (const id of [...faults.map(alert => alert.id), ...unknown])
       if (this.#seenAtMs.has(id)) this.#seenAtMs.set(id, nowMs)
-    // An alert waits beside its cause, and not after it. That cause may end before it is told.
+    // Start the timer of an inhibited alert together with that of its cause, rather than after the
+    // cause ends, because the cause may end before it is reported.
     const untold = this.#untold(faults, now)
     const begun = untold.filter(({ isInhibited }) => !isInhibited)
     const lasting = this.#waiting
@@ -170,8 +212,8 @@ export class Notifier {
   }
 
   /**
-   * Sends a message that belongs to no alert. It changes no state.
-   * @returns the problem of the command, if any
+   * Sends a message that is not about an alert. This doesn't change the notifier's state.
+   * @returns a description of the problem if the command failed, otherwise undefined
    * @throws NotFoundError if `notify` is not set
    */
   async tell(summary: string): Promise<string | undefined> {
@@ -184,8 +226,10 @@ export class Notifier {
   }
 
   /**
-   * Sends the message about a move at once, and again if that fails. Never rejects.
-   * @param isCurrent false once a later move has replaced it. A balancer that was cut off has had no visitors
+   * Immediately sends the message that a virtual IP has moved, and retries if that fails. Never
+   * rejects.
+   * @param isCurrent returns false once a later move has superseded this one, which stops the retries.
+   *   The message is then pointless, because a load balancer that was cut off had no clients.
    */
   async tellOfMove(summary: string, isCurrent: () => boolean): Promise<void> {
     const { signal } = this.#stopped
@@ -200,11 +244,15 @@ export class Notifier {
     this.#stopped.abort()
   }
 
-  /** Picks the faults that are news. */
+  /**
+   * Returns the faults that have not been reported yet, or whose severity has changed since they were
+   * reported.
+   */
   #untold(faults: readonly Alert[], now: { readonly nowMs: number; readonly wallMs: number }): Alert[] {
     const toldOf = ({ id }: Pick<Alert, 'id'>) =>
       (this.#notified?.alerts ?? []).filter(told => told.id === id)
-    // An outage that has become a warning is news, too. Otherwise the next outage would be none.
+    // Also report a critical alert that has dropped to a warning. Otherwise the next outage would not
+    // count as new.
     const lowered = this.#lowered.update(
       faults
         .filter(alert => toldOf(alert).some(told => bySeverity(told, alert) < 0))
@@ -227,8 +275,9 @@ export class Notifier {
   }
 
   /**
-   * Stores a message as the last one that was sent. The times are not compared, because a message looks a
-   * little newer each time another balancer sends it back.
+   * Stores a message as the last one that was sent, unless it has the same alerts as the stored
+   * message. The times are not compared, because a message appears slightly newer each time another
+   * load balancer sends it back.
    */
   #adopt(notified: Notified): void {
     const before = this.#notified?.alerts ?? []
@@ -243,7 +292,8 @@ export class Notifier {
     this.#seenAtMs = new Map(notified.alerts.map(({ id }) => [id, this.#seenAtMs.get(id) ?? nowMs]))
     this.#dueSinceMs = undefined
     this.#retry = { failures: 0, atMs: 0 }
-    this.#deps.file.write(notified).catch(() => undefined) // at worst, the next agent sends it again
+    // If this fails, the worst outcome is that the next agent sends the message again.
+    this.#deps.file.write(notified).catch(() => undefined)
   }
 
   #byMonotonicClock(notified: Notified): Notified {
@@ -258,7 +308,8 @@ export class Notifier {
       ...begun.map(({ id, severity, summary }) => ({ id, severity, summary, group })),
       ...remaining.filter(({ id }) => !begun.some(alert => alert.id === id)),
     ].slice(0, SENT_MAX)
-    // The headline is about the news, also while an older alert is worse. It may name a cause that was told.
+    // Base the headline on the new alerts, even if an older alert is more severe. The headline may name
+    // their cause, although that was already reported.
     const news = alerts.filter(alert => begun.some(({ id, cause }) => [id, cause].includes(alert.id)))
     const { headline } = await summaryOf(news)
     const resolved = limited(ended.map(alert => `Resolved: ${alertHeadline(alert)}`))
@@ -274,7 +325,8 @@ export class Notifier {
     const problem = await this.#run(command, statusOf([...ended, ...remaining]), {
       status: statusOf(told),
       summary,
-      detail: details.filter(Boolean).join('\n'), // people copy a command, so nothing follows it on its line
+      // Put each item on its own line, so that users can copy a command at the end of it.
+      detail: details.filter(Boolean).join('\n'),
       firing: begun.slice(0, SENT_MAX),
       resolved: ended.map(alert => ({ ...alert, group: undefined })),
     })
@@ -296,9 +348,10 @@ export class Notifier {
       NOTIFY_STATUS_BEFORE: before,
       NOTIFY_NODE: node,
       NOTIFY_SUMMARY: summary,
-      NOTIFY_DETAIL: detail.replaceAll('\n', ' – '), // a hook's variable has one line
+      NOTIFY_DETAIL: detail.replaceAll('\n', ' – '), // A hook's environment variable must be a single line.
     }
-    // A quoted line of a program must not become a link or a mention in a chat.
+    // Replace `<` and the `@` of mentions, so that a quoted line of program output can't turn into a
+    // link or a mention in a chat.
     const text = `${node}: ${summary}\n${detail}`.trim().replaceAll('<', '‹').replaceAll(MENTION, '＠')
     const input = `${JSON.stringify({ text, node, ...message })}\n`
     const startedMs = clock.nowMs()
@@ -318,7 +371,7 @@ interface News {
   readonly remaining: readonly SentAlert[]
 }
 
-/** `summary` and `detail` are like the subject and the body of a mail. */
+/** A notification. `summary` and `detail` correspond to the subject and body of an email. */
 interface Message {
   readonly status: Status
   readonly summary: string

@@ -22,7 +22,10 @@ test('a server says that it does not know the status, if its balancers do not an
   expect(await askSilent([])).toBeUndefined()
 })
 
-/** Returns the views of lb-1, after lb-2 has told it of a critical alert that it has sent. */
+/**
+ * Returns lb-1's views of the other load balancers, after lb-2 reported a critical alert and said that
+ * it sends notifications.
+ */
 async function viewsAfterAlert({ mayCommand }: { mayCommand: boolean }) {
   const other = { name: 'lb-2', status: 'alive', tags: { role: 'balancer' } }
   const alert = { ...alertWith('pool', { severity: 'critical', isInhibited: true }), next: '' }

@@ -1,4 +1,7 @@
-/** Balancers ask each other for their views: the faults that fire there, and their last notification. */
+/**
+ * Load balancers exchange their views with each other. A view consists of the faults that are firing on
+ * a load balancer, and the last notification that it knows of.
+ */
 import {
   type Alert,
   statusOf,
@@ -21,7 +24,7 @@ interface Deps {
   readonly clock: Clock
 }
 
-/** A balancer's view. Its ages are converted to times of this node's wall clock. */
+/** A load balancer's view, with its ages converted to times on this node's wall clock. */
 export interface DatedBalancerView {
   readonly balancer: string
   readonly alerts: readonly Alert[]
@@ -30,22 +33,23 @@ export interface DatedBalancerView {
 }
 
 /**
- * The polling interval for the views of the other balancers, by the worst status. Polling renews the texts
- * of alerts. While all is well, balancers only announce their changes.
+ * The interval at which the views of the other load balancers are polled, depending on the worst
+ * status. Polling keeps the text of alerts up to date. While the status is `ok` there is no polling,
+ * and load balancers only announce their changes.
  */
 const REPEAT_MS = { ok: Number.POSITIVE_INFINITY, degraded: 5_000, outage: 2_000, unknown: 0 }
-/** A balancer counts as unreachable after this many unanswered requests in a row. */
+/** A load balancer counts as unreachable after this many consecutive requests without a response. */
 const MISSES_MIN = 2
-/** An unanswered request is retried without a pause up to this many times. */
+/** A request that gets no response is retried without a pause up to this many times. */
 const RETRIES_MAX = 5
 const TIMEOUT_MS = 1_000
 /**
- * The maximum number of balancers that are asked. A limit is needed, because any member can claim to be
- * a balancer.
+ * The maximum number of load balancers that are queried. A limit is needed because any member can claim
+ * to be a load balancer.
  */
 const BALANCERS_MAX = 16
 
-/** Keeps the views of the other balancers. */
+/** Keeps the latest view of each of the other load balancers. */
 export class OtherBalancerViews {
   readonly #deps: Deps
   readonly #onChange: () => void
@@ -53,11 +57,11 @@ export class OtherBalancerViews {
     string,
     { readonly view: DatedBalancerView; readonly atMs: number; readonly bytes: number }
   >()
-  /** The number of questions that each balancer has not answered, since its last response. */
+  /** The number of requests that each load balancer has not responded to since its last response. */
   readonly #misses = new Map<string, number>()
   /**
-   * The balancers that have announced a change, and whose new view is being fetched. The value is true
-   * if the balancer has announced another change in the meantime.
+   * The load balancers that have announced a change, and whose new view is being fetched. The value is
+   * true if the load balancer has announced another change in the meantime.
    */
   readonly #following = new Map<string, boolean>()
   #told = { key: '', atMs: Number.NEGATIVE_INFINITY }
@@ -67,7 +71,7 @@ export class OtherBalancerViews {
     this.#onChange = onChange
   }
 
-  /** Returns the last views of the other balancers that are alive, and answer. */
+  /** Returns the latest views of the other load balancers that are alive and responding. */
   views(): DatedBalancerView[] {
     const [alive, unheard] = [otherBalancers(this.#deps.serf), this.unheard()]
     return this.#lastViews().filter(
@@ -76,8 +80,10 @@ export class OtherBalancerViews {
   }
 
   /**
-   * Returns the ids of the last alerts of the balancers that have failed, or do not answer.
-   * @param firing the alerts of the other balancers. These are forgotten here, because their end will be seen
+   * Returns the IDs of the alerts that were last seen on load balancers that have since failed or
+   * stopped responding.
+   * @param firing the alerts that are firing on the remaining load balancers. These are removed from
+   *   the stored views, because their end can be observed there.
    */
   unknownAlerts(firing: readonly Alert[]): string[] {
     const heard = this.views()
@@ -90,8 +96,8 @@ export class OtherBalancerViews {
   }
 
   /**
-   * Lists the balancers that have stopped answering. Gossip needs some seconds longer to mark them as
-   * failed.
+   * Lists the load balancers that have stopped responding. Gossip takes a few seconds longer to mark
+   * them as failed.
    */
   unheard(): string[] {
     const alive = otherBalancers(this.#deps.serf)
@@ -101,7 +107,7 @@ export class OtherBalancerViews {
       .map(([name]) => name)
   }
 
-  /** Fetches the view of a balancer that has announced a change. Never throws. */
+  /** Fetches the view of a load balancer that has announced a change. Never throws. */
   async follow(name: string): Promise<void> {
     if (!otherBalancers(this.#deps.serf).includes(name)) return
     if (this.#following.has(name)) return void this.#following.set(name, true)
@@ -113,8 +119,8 @@ export class OtherBalancerViews {
   }
 
   /**
-   * Fetches the views of the other balancers when they are old. The same request announces a
-   * change of this balancer's own view. Never throws.
+   * Fetches the views of the other load balancers if they are stale. If this load balancer's own view
+   * has changed, the same request announces that change. Never throws.
    */
   async exchange(own: DatedBalancerView): Promise<void> {
     const { serf, clock } = this.#deps
@@ -152,7 +158,8 @@ export class OtherBalancerViews {
 
   #store(view: DatedBalancerView, askedAtMs: number): void {
     const before = this.#heard.get(view.balancer)
-    if (before !== undefined && before.atMs > askedAtMs) return // a later question was answered sooner
+    // The response to a later request has already arrived.
+    if (before !== undefined && before.atMs > askedAtMs) return
     const others = [...this.#heard.values()].filter(other => other !== before)
     const fits = mayKeep(JSON.stringify(view).length, others)
     const kept = fits ? view : { ...view, alerts: [], notified: undefined }
@@ -162,11 +169,15 @@ export class OtherBalancerViews {
   }
 }
 
-/** Answers `GET /v1/summary` on a node that is not a balancer. The balancer with the worst alert counts. */
+/**
+ * Builds the response to `GET /v1/summary` on a node that is not a load balancer. It queries the load
+ * balancers, and uses the view of the one that has the most severe alert.
+ */
 export async function askForSummary({ serf, peers, clock }: Deps): Promise<SummaryResponse> {
   const balancers = balancersIn(serf).slice(0, BALANCERS_MAX)
   const hasKey = peers.canAsk('GET /internal/cluster-view')
-  const options = { timeoutMs: 2 * TIMEOUT_MS } // each of them asks the others for their counts
+  // Allow extra time, because each load balancer in turn queries the others for their counts.
+  const options = { timeoutMs: 2 * TIMEOUT_MS }
   const { responses } = await peers.askEach(
     hasKey ? balancers : [],
     'GET /internal/cluster-view',
@@ -192,7 +203,10 @@ export async function askForSummary({ serf, peers, clock }: Deps): Promise<Summa
   return { summary: unknownSummary(next), alerts: [] }
 }
 
-/** Converts a view for another balancer. Its wall clock times become ages. */
+/**
+ * Converts a view to the form that is sent to another load balancer, in which wall clock times are
+ * replaced with ages.
+ */
 export function toResponse(
   view: DatedBalancerView,
   nowMs: number,
@@ -235,7 +249,8 @@ async function askForViews(
   const views: DatedBalancerView[] = []
   const onResponse = (name: string, response: BalancerView) => {
     const told = fromResponse(name, response, clock.wallMs())
-    // Any member can pose as a balancer. It must not keep this one from sending a message.
+    // Any member can pose as a load balancer. Restrict the view of an untrusted member, so that it
+    // can't prevent this load balancer from sending a notification.
     const view = peers.mayCommand(name)
       ? told
       : { ...told, alerts: limitedToWarnings(told.alerts), notifies: false, notified: undefined }

@@ -1,4 +1,4 @@
-/** Makes the parts of the report from the facts and alerts of `muster doctor`. */
+/** Builds the sections of the report from the same facts and alerts that `muster doctor` uses. */
 import type { CertificateMessage } from '../../../balancer/acme/sentences.ts'
 import type {
   Alert,
@@ -47,7 +47,10 @@ const STARTING_REASONS = ['container-starting', 'container-unchecked', 'containe
 const REFUSALS_MAX = 100
 const NO_CLUSTER_KEY = 'Agents can only query each other if they have a cluster key (cluster.encrypt).'
 
-/** Lists all servers that the pools have or should have. @param canAskOthers false without a cluster key */
+/**
+ * Builds the report's pools, with all servers that each pool has or should have.
+ * @param canAskOthers false if other agents can't be queried because there is no cluster key
+ */
 export function poolsFor(
   facts: Facts,
   { pools }: BalancerStatus,
@@ -71,7 +74,8 @@ export function poolsFor(
       }),
     )
     const ofBackups = backups.filter(backup => backup.pool === pool).map(backupFor)
-    // While a service changes its port, HAProxy can still have the old server with the same id.
+    // Remove duplicate IDs. While a service changes its port, HAProxy can still have the old server
+    // under the same ID.
     const unique = new Map(
       [...ofTemplate, ...ofBackups, ...ofMembers.toReversed()].map(server => [server.id, server]),
     )
@@ -84,8 +88,8 @@ export function poolsFor(
 }
 
 /**
- * Removes the weights from the servers of a pool if all weights are equal. Only differences are of
- * interest.
+ * Removes the weights from a pool's servers if they are all equal, because weights are only worth
+ * showing when they differ.
  */
 function withTellingWeights(servers: readonly ReportServer[]): readonly ReportServer[] {
   const weights = new Set(servers.flatMap(({ weight }) => weight ?? []))
@@ -93,8 +97,8 @@ function withTellingWeights(servers: readonly ReportServer[]): readonly ReportSe
 }
 
 /**
- * Sorts by name, with `web-2` before `web-10`. Avoids `Intl.Collator`, which would add 30 ms to the
- * start of each agent.
+ * Sorts by name in natural order, so that `web-2` comes before `web-10`. This avoids `Intl.Collator`,
+ * which would add 30 ms to every agent's startup time.
  */
 export function sortedByName<T extends { readonly name: string }>(items: readonly T[]): T[] {
   const padded = (name: string) => name.replace(/\d+/g, digits => digits.padStart(10, '0'))
@@ -118,7 +122,8 @@ function backupFor({ pool, name, address, isUp }: BackupServer): ReportServer {
 }
 
 /**
- * Lists the containers whose labels ask for a route, but that got no pool. Undefined if there is none.
+ * Lists the containers whose labels request a route but that were not added to a pool. Returns
+ * undefined if there are none.
  */
 export function refusalsFor(facts: Facts): ReportRefusal[] | undefined {
   const labeledServers = (facts.containers ?? []).filter(isRefused)
@@ -142,13 +147,14 @@ export function isRefused(labeled: Case['labeled']): boolean {
 }
 
 /**
- * True if the report should list a server that HAProxy does not have, for example because its service is
- * not ready. The server of a member that has left is listed only if it is drained.
+ * Returns true if the report should list a server that HAProxy doesn't have, for example because its
+ * service is not ready. The server of a member that has left is listed only if it is drained.
  */
 function isMissing(about: Case): boolean {
   const { member, service, labeled } = about
   if (labeled !== undefined) return true
-  // Replicas come and go by plan, and a host may have none. An instance with a successor goes by plan, too.
+  // It is normal for replicas to come and go, for a host to have none, and for an instance to stop once
+  // its replacement is ready. List these only while they are starting or have a fault.
   const isReplica =
     service === undefined ? sharedBy(about).length > 0 : replicasOfInstance(about) !== undefined
   if (isReplica || (service?.state === 'stopping' && hasOtherReadyInstance(about)))
@@ -214,7 +220,7 @@ function whyUnreachable(
   return canAskOthers || member.name === facts.node ? undefined : NO_CLUSTER_KEY
 }
 
-/** True for a service or container that is on its way into traffic, and not overdue. */
+/** Returns true if a service or container is starting, and has not exceeded the usual start time. */
 function isStarting(about: Case): boolean {
   const { labeled, service } = about
   if (labeled !== undefined) return STARTING_REASONS.includes(labeled.reason?.code ?? '')
@@ -224,7 +230,10 @@ function isStarting(about: Case): boolean {
   )
 }
 
-/** Counts the servers in traffic, and names those that are out on purpose: `2 of 3 servers take traffic. web-2 is…` */
+/**
+ * Summarizes how many servers are in rotation, and names those that are out of rotation on purpose:
+ * `2 of 3 servers are in rotation. web-2 is draining.`
+ */
 export function serversSummary(pools: readonly ReportPool[], facts: Facts): string {
   const servers = pools.flatMap(pool => pool.servers).filter(({ isBackup }) => !isBackup)
   if (servers.length === 0 && pools.length > 0) return 'No servers are needed right now.'
@@ -258,7 +267,10 @@ export function serversSummary(pools: readonly ReportPool[], facts: Facts): stri
   return `${ready} of ${formatCount(servers.length, 'server')} ${ready === 1 ? 'is' : 'are'} in rotation.${offText.join('')}${onPurpose}${leftText}`
 }
 
-/** Lists this node, then the other balancers that have not left, each with its own problem. */
+/**
+ * Lists this node, followed by the other load balancers that have not left the cluster. Each entry
+ * includes that load balancer's problem, if it has one.
+ */
 export function balancersFor({ node, members }: Facts, alerts: readonly Alert[]): ReportBalancer[] {
   const others = members.filter(
     member => isBalancer(member.tags) && member.name !== node && member.status !== 'left',
@@ -272,7 +284,10 @@ export function balancersFor({ node, members }: Facts, alerts: readonly Alert[])
   })
 }
 
-/** Lists the shared addresses with their balancers. @param moves the number of moves of each address */
+/**
+ * Lists the virtual IPs with their load balancers.
+ * @param moves how many times each virtual IP has moved
+ */
 export function sharedAddressesFor(
   { addresses }: Facts,
   alerts: readonly Alert[],
@@ -280,7 +295,7 @@ export function sharedAddressesFor(
 ): ReportAddress[] {
   return addresses.map((address, index) => {
     const { ip, active } = address
-    // A problem of all addresses is shown only at the first one.
+    // A problem that affects all virtual IPs is shown only for the first one.
     const isNote = ({ code, severity, labels: { subject } }: Alert) => {
       const isOfAll = !addresses.some(other => other.ip === subject)
       return code.startsWith('vip-') && severity === 'info' && (isOfAll ? index === 0 : subject === ip)
@@ -301,9 +316,9 @@ export function sharedAddressesFor(
 }
 
 /**
- * Returns the providers' reports. Marks the provider `docker` as `unknown` while the engine does not
- * answer. The provider itself hides that fault, because it still lists its last containers. So this
- * function looks for the alert `containers-unseen`.
+ * Returns the providers' reports, with the `docker` provider marked as `unknown` while Docker isn't
+ * responding. The provider doesn't report this fault itself, because it keeps listing the containers
+ * that it saw last, so the fault is taken from the `containers-unseen` alert.
  */
 export function providersFor(
   providers: readonly ReportProvider[],
@@ -317,13 +332,13 @@ export function providersFor(
   )
 }
 
-/** Lists the addresses on which HAProxy takes requests, such as `:443`. */
+/** Lists the addresses on which HAProxy accepts requests, such as `:443`. */
 export function addressesFor({ frontends }: BalancerSettings): string[] {
   const binds = Object.values(frontends).flatMap(({ bind, tls }) => [...bind, ...(tls?.bind ?? [])])
-  return binds.map(bind => bind.split(' ')[0] as string) // parameters can follow the address
+  return binds.map(bind => bind.split(' ')[0] as string) // A `bind` line can have parameters after the address.
 }
 
-/** Lists each route (host name and path) with its pool and the expiry time of its certificate. */
+/** Lists each route (a domain and path) with its pool and the expiry time of its certificate. */
 export function routesFor(
   { frontends }: BalancerSettings,
   certificates: readonly CertificateMessage[],
@@ -336,7 +351,8 @@ export function routesFor(
       const { until } =
         byName.get(host ?? '') ??
         byName.get(wildcard ?? '') ??
-        // The names in the user's own files are not known here, so only a single file is sure to fit.
+        // The domains in user-supplied certificate files are not known here, so a file is only assumed
+        // to match if it is the only one.
         (files.length === 1 ? byName.get(files[0] ?? '') : undefined) ??
         {}
       return until === undefined ? undefined : Date.parse(until)
@@ -345,14 +361,16 @@ export function routesFor(
     const all = routes.flatMap(({ host: hosts, path, pool }) =>
       (hosts.length === 0 ? [undefined] : hosts).map(host => ({ host, path: path ?? undefined, pool })),
     )
-    // Each known name also has a route to no site, which only counts without a real one.
+    // Every known domain also has a fallback route to `NO_SITE_POOL`. List that route only if the
+    // domain and path have no real route.
     const served = new Set(
       all.filter(route => route.pool !== NO_SITE_POOL).map(({ host, path }) => `${host} ${path}`),
     )
     const listed = all.filter(
       route => route.pool !== NO_SITE_POOL || !served.has(`${route.host} ${route.path}`),
     )
-    // The frontend's own pool gets the names without a route. `undefined` stands for all other names.
+    // The frontend's default pool gets the domains that have no route. `undefined` stands for all other
+    // domains.
     const otherHosts = [...(tls?.hosts ?? []).filter(name => !routed.has(name)), undefined]
     const others = pool == null ? [] : otherHosts.map(host => ({ host, pool }))
     return [...listed, ...others].map(route => ({
@@ -361,7 +379,7 @@ export function routesFor(
       certificateEndMs: endOf(route.host),
     }))
   })
-  // HTTP and HTTPS share one row. It shows the certificate that ends first.
+  // HTTP and HTTPS share one row, which shows the certificate that expires first.
   const rows = groupBy(routes, ({ host, path, pool }: ReportRoute) =>
     JSON.stringify([host, path, pool]),
   )

@@ -11,16 +11,22 @@ import { bySeverity, type Clock, groupBy, isFault } from '../../../base/tools/in
 import type { EventLog, PoolServer } from '../../../base/event-log/index.ts'
 import { PAUSE_MS_MAX } from './firing.ts'
 
-/** A new agent needs this long to find the alerts again that the previous one had. */
+/** How long a new agent may need to detect the alerts that were firing under the previous agent. */
 const RETURN_MS = 15_000
-/** The start of an alert is searched in this many records. */
+/** The number of event log records that are searched for the start of an alert. */
 const RECORDS_MAX = 1_000
 
-/** Writes into the event log when a warning or a critical alert begins and ends, and reads that list back. */
+/**
+ * Records the start and end of each warning or critical alert in the event log, and reads these records
+ * back to reconstruct the past.
+ */
 export class Past {
   readonly #eventLog: EventLog
   readonly #clock: Clock
-  /** The alerts that have begun in the event log, and not ended. `endsAtMs` is set while one is away. */
+  /**
+   * The alerts whose start has been recorded in the event log, but not their end. While an alert is not
+   * firing, `endsAtMs` is the time at which it will be recorded as resolved.
+   */
   readonly #open = new Map<string, { readonly alert: Alert; endsAtMs?: number | undefined }>()
 
   constructor(eventLog: EventLog, clock: Clock) {
@@ -28,13 +34,17 @@ export class Past {
     this.#clock = clock
   }
 
-  /** Takes over the alerts of the previous agent. Call this before `record`. */
+  /** Loads the alerts that the previous agent left open. Call this before `record`. */
   async load(): Promise<void> {
     const endsAtMs = this.#clock.nowMs() + RETURN_MS
     for (const alert of (await this.#read()).alerts) this.#open.set(alert.id, { alert, endsAtMs })
   }
 
-  /** Call this each second, and at each change. @param alerts all that fire now */
+  /**
+   * Writes a record for each alert that has started, changed or ended. Call this every second, and
+   * after every change.
+   * @param alerts all alerts that are currently firing
+   */
   record(alerts: readonly Alert[]): void {
     const nowMs = this.#clock.nowMs()
     const firing = new Map(alerts.filter(isFault).map(alert => [alert.id, alert]))
@@ -54,10 +64,14 @@ export class Past {
     }
   }
 
-  /** Returns the alerts that fired at a time. Undefined for a time before the event log. */
+  /**
+   * Returns the status and the alerts that were firing at `atMs`, or undefined if the event log doesn't
+   * go back that far.
+   */
   async alertsAt(atMs: number): Promise<Pick<HealthReport, 'status' | 'alerts'> | undefined> {
     if (atMs < (this.#eventLog.beginsAt ?? Number.POSITIVE_INFINITY)) return undefined
-    // An absence is recorded at its end.
+    // A period in which the agent wasn't running is recorded when it ends, so search the records after
+    // `atMs`.
     const query = { kinds: ['agent'], sinceMs: atMs, after: 0, limit: 10 } as const
     const wasAbsent = (await this.#eventLog.read(query)).records.some(
       record => record.kind === 'agent' && record.event === 'absent' && (record.sinceMs ?? 0) <= atMs,
@@ -67,8 +81,8 @@ export class Past {
 
   /**
    * Returns the report as it was at `atMs`.
-   * @param now the current report. It supplies the parts that the event log does not store
-   * @throws NotFoundError if nothing is known of that time
+   * @param now the current report, which supplies the parts that the event log doesn't store
+   * @throws NotFoundError if the event log doesn't cover that time
    */
   async momentAt(atMs: number, now: HealthReport): Promise<ReportMoment> {
     const past = await this.alertsAt(atMs)
@@ -101,7 +115,10 @@ export class Past {
     this.#eventLog.append({ kind: 'alert', event, alert, status })
   }
 
-  /** The status is the last record's, so it is right even if an alert's start is too old to be found. */
+  /**
+   * Reads the status and the open alerts as of `untilMs` from the event log. The status is taken from
+   * the last record, so it is correct even if an alert started too long ago to be found.
+   */
   async #read(untilMs?: number): Promise<{ status: Status; alerts: Alert[] }> {
     const page = await this.#eventLog.read({ kinds: ['alert'], untilMs, limit: RECORDS_MAX })
     const records = page.records.filter(record => record.kind === 'alert')
@@ -121,7 +138,10 @@ function toReportServer({ pool, server, address, state, reason }: PoolServer): R
   return { id, name: server, address, state: shown, needsLook: state === 'down', note }
 }
 
-/** The alert of a failed host replaces those of its servers. That does not resolve them. */
+/**
+ * Returns true if the alert is about a server whose host has failed. The `host-failed` alert replaces
+ * the alerts of the host's servers, but that doesn't mean that they are resolved.
+ */
 function isOnFailedHost({ labels: { server } }: Alert, firing: readonly Alert[]): boolean {
   const host = server?.match(/\/([^/:]+)/)?.[1]
   return firing.some(({ code, labels }) => code === 'host-failed' && labels.subject === host)

@@ -74,34 +74,45 @@ export interface ReporterDeps {
 }
 
 /**
- * The pause before a pass (one update of the report), so that one pass handles a burst of changes. A pass
- * needs about 0.1 ms for each server and member. So passes leave nine tenths of the time to more urgent work.
+ * The pause before a pass (one update of the report), which lets a single pass handle a burst of
+ * changes. A pass takes about 0.1 ms per server and member, so these values leave nine tenths of the
+ * time for more urgent work.
  */
 const PASS_PAUSE_MS = { min: 50, perServerOrMember: 1, timesLastPass: 8, max: 1_000 }
 /**
- * The report of all servers is sent each second if there are at most this many. Otherwise less often.
+ * With up to this many servers, data about all servers is sent every second. With more servers, it is
+ * sent less often.
  */
 const SERVERS_PER_SECOND = 40
 /**
- * At most this many servers are reported per second, on average. So very large clusters get fewer reports.
- * The reason: a pass over 5,000 servers reads 4 MB, and delays changes.
+ * The maximum number of servers that are reported per second, on average. Very large clusters therefore
+ * get fewer reports, because a pass over 5,000 servers reads 4 MB and delays other changes.
  */
 const SERVERS_PER_SECOND_MAX = 200
-/** The time between two passes while there is no fault, no job and no change. */
+/** The interval between passes while there are no faults, jobs or changes. */
 const QUIET_PASS_SECONDS = 10
 /**
- * An agent with an alert is asked for its facts again after this time. The time is `watched` while a
- * dashboard is open, otherwise `unwatched`.
+ * How often the facts are fetched again from an agent that has an alert. `watched` applies while a
+ * dashboard is open, and `unwatched` otherwise.
  */
 const RESPONSE_AGE_MS = { watched: 2_000, unwatched: 10_000 }
-/** A client can poll instead of keeping a stream open. After its request, the report counts as watched for this long. */
+/**
+ * How long the report counts as watched after a request for it. This covers clients that poll instead
+ * of keeping a stream open.
+ */
 const WATCHED_MS = 3_000
-/** After a boot, a host has found the other members within this time. */
+/** The time that a host needs after booting to find the other members. */
 const JOINED_MS = 20_000
-/** HAProxy is down after it has missed this many samples in a row. A reload can miss one. */
+/**
+ * HAProxy is considered down after it has missed this many consecutive samples, depending on whether
+ * its process is halted or running. A reload can cause one missed sample.
+ */
 const MISSES_MIN = { halted: 2, running: 3 }
 
-/** Keeps the report of the whole cluster up to date: observe the facts, find the alerts, tell everybody. */
+/**
+ * Keeps the report of the whole cluster up to date. It collects the facts, derives the alerts, and
+ * informs the dashboards, the other load balancers and the notifier.
+ */
 export class Reporter {
   readonly past: Past
   readonly notifier: Notifier
@@ -117,9 +128,9 @@ export class Reporter {
   #cutOff: readonly RaisedAlert[] = []
   #haproxyDown: readonly RaisedAlert[] = []
   #misses = 0
-  /** The alerts that fire on this balancer. */
+  /** The alerts that are firing on this load balancer. */
   #own: readonly Alert[] = []
-  /** True if a fault is pending, or fires. */
+  /** True if a fault is pending or firing. */
   #hasFault = false
   #serversSummary = ''
   readonly #listeners: Listeners<ReportEvent>
@@ -128,17 +139,20 @@ export class Reporter {
   #seconds = 0
   #watchers = 0
   #askedAtMs = Number.NEGATIVE_INFINITY
-  /** Members with a server that fails its checks. */
+  /** The members that have a server whose health checks fail. */
   #downMembers = new Set<string>()
-  /** Shared address → the number of its moves. */
+  /** How many times each virtual IP has moved. */
   readonly #moves = new Map<string, number>()
   #addressesJson = '[]'
-  /** Passes never overlap, so that an older one cannot overwrite a newer one. */
+  /**
+   * The most recent pass. Each pass waits for the previous one, so that an older result can't overwrite
+   * a newer one.
+   */
   #lastPass = Promise.resolve()
   #waitingPass: Promise<void> | undefined
   #passLoop: Promise<void> | undefined
   #isPassRequested = false
-  /** The last event for open streams. It is set as soon as the agent begins to stop. */
+  /** The final event to send to open streams. It is set as soon as the agent begins to stop. */
   #bye: ReportEvent | undefined
 
   constructor(deps: ReporterDeps) {
@@ -174,7 +188,8 @@ export class Reporter {
     for (const record of (await eventLog.read({ kinds: CHANGE_KINDS, limit: 300 })).records)
       this.#changes.add(record)
     await this.notifier.load()
-    // Each change of a member, a service or a server has a record.
+    // Every change to a member, service or server produces an event log record, so this listener
+    // catches them all.
     scope.defer(eventLog.listeners.add(wake))
     scope.defer(eventLog.listeners.add(record => this.#changes.add(record)))
     scope.defer(eventLog.listeners.add(record => this.#countMove(record)))
@@ -192,7 +207,10 @@ export class Reporter {
     })
   }
 
-  /** Stops updating the report, and sends the event `bye` to each open stream. Only the first call counts. */
+  /**
+   * Stops updating the report, and sends the `bye` event to every open stream. Calls after the first
+   * have no effect.
+   */
   end(why: 'handover' | 'stop'): void {
     if (this.#bye !== undefined) return
     this.#bye = { event: 'bye', data: { why } }
@@ -201,9 +219,9 @@ export class Reporter {
   }
 
   /**
-   * Returns the report and the traffic at one time.
-   * @param atMs default: now
-   * @throws NotFoundError if nothing is known of that time
+   * Returns the report and the traffic at a point in time.
+   * @param atMs the wall clock time. Defaults to the present.
+   * @throws NotFoundError if the event log doesn't cover that time
    */
   async moment(atMs?: number): Promise<ReportMoment> {
     this.#askedAtMs = this.#deps.sources.clock.nowMs()
@@ -218,14 +236,17 @@ export class Reporter {
     return this.#now().report
   }
 
-  /** Answers `GET /v1/summary`. It updates the report first, so it is as fresh as `GET /v1/status`. */
+  /**
+   * Builds the response to `GET /v1/summary`. The report is updated first, so that the summary is as
+   * current as `GET /v1/status`.
+   */
   async summary(): Promise<SummaryResponse> {
     await this.#nextPass()
     const { alerts } = this.report()
     return { summary: await this.#summaryOf(alerts), alerts }
   }
 
-  /** Answers `GET /internal/cluster-view`. */
+  /** Builds the response to `GET /internal/cluster-view`. */
   async clusterView({ isRestricted }: RequestSender): Promise<ClusterView> {
     const { alerts } = this.report()
     const { count } = await this.#summaryOf(alerts)
@@ -238,12 +259,13 @@ export class Reporter {
   }
 
   /**
-   * Calls `listener` at once with the current report, then with each event.
+   * Calls `listener` immediately with the current report, and then with every event.
    * @returns a function that removes the listener
    */
   watch(listener: (event: ReportEvent) => void): () => void {
     const sample = this.#sample()
-    // The other balancers may not have been asked for long. Then their metrics follow in a moment.
+    // The counts of the other load balancers may be missing if they haven't been fetched for a while.
+    // In that case, send the traffic in a separate event shortly afterward.
     listener({
       event: 'report',
       data: { ...this.#now(), traffic: sample?.missing ? undefined : sample },
@@ -260,24 +282,31 @@ export class Reporter {
     }
   }
 
-  /** Returns the conditions that only the samples show, and `partitioned` if it applies. */
+  /**
+   * Returns the alerts that can only be detected from the traffic samples, plus `partitioned` if it
+   * applies.
+   */
   raised(): RaisedAlert[] {
     return [...this.#haproxyDown, ...this.#cutOff, ...this.#traffic.alerts]
   }
 
-  /** Returns the faults of the other balancers. */
+  /** Returns the faults that the other load balancers report. */
   reported(): Alert[] {
     return this.#others.views().flatMap(({ alerts }) => alerts)
   }
 
-  /** Returns the wall clock time since which a firing alert has held. */
+  /**
+   * Returns the wall clock time at which the firing alert with this ID began, or undefined if no such
+   * alert is firing.
+   */
   sinceOf(id: string): number | undefined {
     return this.#moment?.report.alerts.find(alert => alert.id === id)?.sinceMs
   }
 
   /**
-   * Answers `GET /internal/view`.
-   * @param changed the name of a balancer whose own view has changed. That view is then fetched
+   * Builds the response to `GET /internal/view`.
+   * @param changed the name of a load balancer that announces a change to its own view. That view is
+   *   then fetched.
    */
   view(changed: string | undefined, { isRestricted }: RequestSender): BalancerView {
     if (changed !== undefined) void this.#others.follow(changed)
@@ -309,7 +338,10 @@ export class Reporter {
     this.#passLoop = undefined
   }
 
-  /** A cluster of one host has nobody who could tell at the time. */
+  /**
+   * Sends a notification about the downtime after a reboot if this is the only host in the cluster,
+   * because no other host could report it at the time.
+   */
   async #tellOfDowntime(gapMs: number, signal: AbortSignal): Promise<void> {
     const { clock, serf } = this.#deps.sources
     await sleep(clock, JOINED_MS, signal).catch(() => undefined)
@@ -317,7 +349,10 @@ export class Reporter {
       await this.notifier.tell(`This host rebooted. Its sites were down for about ${formatAge(gapMs)}.`)
   }
 
-  /** Runs each second. @param sample undefined if HAProxy has not answered */
+  /**
+   * Handles the sample that arrives every second.
+   * @param sample undefined if HAProxy did not respond
+   */
   #tick(sample: Sample | undefined): void {
     if (this.#bye !== undefined) return
     const second = ++this.#seconds
@@ -328,7 +363,8 @@ export class Reporter {
     this.#watchHaproxy(sample)
     const areServersDue = second % this.#secondsForAllServers() === 0
     const { jobs, scale = [], alerts, pools } = this.report()
-    // The reason for a number of replicas has the rate of requests.
+    // The explanation of a replica count includes the request rate, so it needs frequent updates while
+    // someone is watching.
     const showsRate = this.#isWatched() && scale.some(({ need }) => need !== undefined)
     const isQuiet = !this.#hasFault && jobs.length === 0 && !showsRate
     const isPassDue = isQuiet
@@ -353,7 +389,10 @@ export class Reporter {
     })
   }
 
-  /** The samples come each second, so they know sooner than the facts that HAProxy does not answer. */
+  /**
+   * Detects that HAProxy isn't responding by counting missed samples. Samples arrive every second, so
+   * this is faster than waiting for the facts.
+   */
   #watchHaproxy(sample: Sample | undefined): void {
     this.#misses = sample === undefined ? this.#misses + 1 : 0
     this.#haproxyDown = []
@@ -371,8 +410,8 @@ export class Reporter {
   }
 
   /**
-   * Counts the moves of each shared address. The first holder that this agent sees is not counted as a
-   * move.
+   * Counts the moves of each virtual IP. The first active load balancer that this agent sees doesn't
+   * count as a move.
    */
   #countMove(record: EventLogRecord): void {
     if (record.kind === 'address' && 'from' in record.why && record.why.from !== undefined)
@@ -392,7 +431,7 @@ export class Reporter {
     )
   }
 
-  /** Asks the other balancers for their traffic, and tells each open stream the sum. */
+  /** Fetches the traffic of the other load balancers, and sends the total to every open stream. */
   async #sendTraffic(withServers: boolean): Promise<void> {
     await this.#deps.traffic.ask(withServers)
     const data = this.#sample(withServers)
@@ -404,7 +443,7 @@ export class Reporter {
     return this.#seconds === 0 ? undefined : this.#deps.traffic.now(withServers)
   }
 
-  /** Asks the agents of servers for their facts. Does not wait for their responses. */
+  /** Requests the facts from the agents on the servers' hosts, without waiting for the responses. */
   #askOthers(): void {
     const ageMsMax = this.#isWatched() ? RESPONSE_AGE_MS.watched : RESPONSE_AGE_MS.unwatched
     void this.#deps.sources.others
@@ -412,7 +451,7 @@ export class Reporter {
       .then(hasNews => hasNews && this.wake())
   }
 
-  /** Resolves after a pass that begins after this call. All who wait share that pass. */
+  /** Resolves after a pass that starts after this call. Concurrent callers share that pass. */
   #nextPass(): Promise<void> {
     this.#waitingPass ??= this.#lastPass.then(() => {
       this.#waitingPass = undefined
@@ -451,13 +490,15 @@ export class Reporter {
   }
 
   /**
-   * Collects the facts, and adds the alert `partitioned` if this balancer has lost its network. Health
-   * checks and requests to other balancers show that sooner than gossip does.
+   * Collects the facts, and adds the `partitioned` alert if this load balancer has lost its network
+   * connection. Health checks and requests to other load balancers reveal this sooner than gossip does.
    */
   async #collectFacts(): Promise<Facts> {
     const { sources } = this.#deps
-    const fileProblem = () => Promise.resolve(undefined) // a check of the files would start HAProxy
-    // Other balancers have applied `for` and the inhibitions to their alerts already.
+    // Skip the check of the configuration files, because it would start an HAProxy process.
+    const fileProblem = () => Promise.resolve(undefined)
+    // Leave out the alerts of other load balancers here, because they have already applied `for` and
+    // the inhibition rules to them.
     const own = { ...sources, fileProblem, reported: () => [] }
     const facts = await collectFacts(own, undefined, { isQuick: true })
     const unheard = this.#unheardBalancers(facts)
@@ -466,7 +507,7 @@ export class Reporter {
     const evidence = this.#isLinkDown()
       ? 'a network failure: its interface is down or unplugged'
       : hearsNoBalancer &&
-        // Of two hosts, the other one may just as well be dead.
+        // With only two hosts, it is just as likely that the other host has failed.
         facts.cluster.alive + facts.cluster.failed.length > 2 &&
         reachesNoServer(facts) &&
         'a network failure: it is getting no response from any server or other load balancer'
@@ -520,7 +561,7 @@ export class Reporter {
   }
 
   #now(): ReportMoment {
-    const { report } = this.#moment as ReportMoment // `start` has made one
+    const { report } = this.#moment as ReportMoment // `start` has already created the first report.
     return { atMs: this.#wallMs(), report }
   }
 
@@ -546,8 +587,8 @@ export class Reporter {
   }
 
   /**
-   * Returns the seconds between two reports of all servers. Up to 1,000 servers, these are 1 to 5 s.
-   * With 5,000 servers, they are 25 s.
+   * Returns the interval in seconds between two reports of all servers. It is 1 to 5 s for up to 1,000
+   * servers, and 25 s for 5,000 servers.
    */
   #secondsForAllServers(): number {
     const servers = this.#serverCount()
@@ -556,7 +597,10 @@ export class Reporter {
   }
 }
 
-/** Joins the alerts of all balancers. Of those with one id, the worst counts, and else the first that is not inhibited. */
+/**
+ * Merges the alerts of all load balancers. If several alerts have the same ID, the most severe is kept.
+ * At equal severity, an alert that is not inhibited is preferred.
+ */
 function merged(alerts: readonly Alert[]): Alert[] {
   const sorted = alerts.toSorted(
     (a, b) => bySeverity(a, b) || Number(a.isInhibited ?? false) - Number(b.isInhibited ?? false),

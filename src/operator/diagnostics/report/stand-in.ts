@@ -1,4 +1,7 @@
-/** While no balancer is left, the other hosts send the alert. They share the last message, so one of them sends it. */
+/**
+ * When no load balancer is alive, the other hosts send the notification about it. They share the last
+ * sent message, so that only one of them sends it.
+ */
 import { type Alert, summaryWith } from '../../../cluster/api/index.ts'
 import { isBalancer } from '../../../cluster/tags/index.ts'
 import type { SharedState } from '../../../cluster/state/index.ts'
@@ -12,16 +15,19 @@ interface StandInDeps {
   readonly sources: Sources
   readonly state: SharedState
   readonly eventLog: Pick<EventLog, 'append'>
-  /** The setting `notify` that is active. */
+  /** Returns the current value of the `notify` setting. */
   readonly command: () => string | undefined
-  /** The values that an error of the command must not show. */
+  /** Returns the secrets that must not appear in the command's error messages. */
   readonly secrets: () => readonly string[]
 }
 
-/** Each host waits for those before it, which may lack `notify`. The others wait no longer than this one. */
+/**
+ * The highest position that a host takes in the order of senders, which limits how long it waits. Each
+ * host waits for the hosts before it, and those may not even have `notify` set.
+ */
 const POSITION_MAX = 12
 
-/** Runs `notify` on a host that is no balancer, until the signal aborts. */
+/** Runs the notifier on a host that is not a load balancer, until `signal` aborts. */
 export async function standIn(deps: StandInDeps, signal: AbortSignal): Promise<void> {
   const { sources, state, eventLog, command, secrets } = deps
   const { clock, log, serf } = sources
@@ -58,7 +64,9 @@ export async function standIn(deps: StandInDeps, signal: AbortSignal): Promise<v
     }
     await notifier.update({
       alerts,
-      unknown: hasBalancer ? [] : told.map(({ id }) => id), // the cluster forgets a failed member after a day
+      // Don't resolve the alert until a load balancer is back, even though the cluster forgets a failed
+      // member after a day.
+      unknown: hasBalancer ? [] : told.map(({ id }) => id),
       position: Math.min(
         POSITION_MAX,
         alive.filter(({ name, tags }) => name < node && !isBalancer(tags)).length,

@@ -2,7 +2,10 @@ import { isFault } from '../../../base/tools/index.ts'
 import type { ActiveAlert } from '../alerts/alert.ts'
 import type { Facts } from '../alerts/facts.ts'
 
-/** Remembers the faults of hosts that are gone. Such a fault vanishes with its host's reports, but nobody has seen it end. */
+/**
+ * Remembers the faults of hosts that have failed or shut down. Such a fault disappears when its host
+ * stops reporting, but that doesn't mean that it was resolved.
+ */
 export class UnobservedAlerts {
   /** Maps the ID of each fault to its host. */
   #hosts = new Map<string, string>()
@@ -12,13 +15,16 @@ export class UnobservedAlerts {
     return this.#ids
   }
 
-  /** @param firing the alerts that fire now */
+  /**
+   * Updates the list of unobserved faults.
+   * @param firing the alerts that are currently firing
+   */
   update(firing: readonly ActiveAlert[], { cluster, drains }: Pick<Facts, 'cluster' | 'drains'>): void {
     const stopped = (cluster.conditions ?? []).flatMap(({ name, status, condition }) =>
       status === 'left' && condition === 'stopping' ? name : [],
     )
     const gone = new Set([...cluster.failed, ...stopped])
-    // By draining a host, the operator ends its alerts.
+    // When an operator drains a host, its alerts count as resolved.
     for (const { server } of drains) gone.delete(server)
     const held = [...this.#hosts].filter(([, host]) => gone.has(host))
     const observed = firing.flatMap(({ id, host, severity }) =>

@@ -14,7 +14,7 @@ const MINUTE_MS = 60_000
 const DAY_MS = 1_440 * MINUTE_MS
 const MIDNIGHT_MS = Date.UTC(2027, 0, 4)
 
-/** A balancer whose clock moves with its samples. */
+/** Simulates a load balancer that counts traffic. Its clock advances with each sample. */
 class Counter {
   readonly directory = mkdtempSync(join(tmpdir(), 'metrics-'))
   wallMs: number
@@ -25,7 +25,7 @@ class Counter {
     onTestFinished(() => rmSync(this.directory, { recursive: true }))
   }
 
-  /** Counts `rate` requests a second that take `ms`. */
+  /** Records `rate` requests per second for `forMs`. Each request takes `ms` milliseconds. */
   count(
     forMs: number,
     {
@@ -54,9 +54,13 @@ class Counter {
     }
   }
 
-  /** Forgets all that is only in memory. */
+  /**
+   * Simulates killing the agent and starting it again after `forMs`, which loses everything that was
+   * only in memory.
+   */
   async kill(forMs: number): Promise<void> {
-    for (const range of ['1h', '24h', '7d'] as const) await this.store.metrics({ range }) // waits for the disk
+    // Waits for pending writes.
+    for (const range of ['1h', '24h', '7d'] as const) await this.store.metrics({ range })
     this.wallMs += forMs
     this.store = this.#newStore()
     await this.store.load()
@@ -68,7 +72,10 @@ class Counter {
   }
 }
 
-/** Each response goes through its form between agents. */
+/**
+ * Collects the metrics of all `counters`. Each response is serialized and parsed, as it would be
+ * between agents.
+ */
 async function allOf(range: Range, ...counters: Counter[]) {
   const query = { range, pool: 'web' }
   const responses = new Map()

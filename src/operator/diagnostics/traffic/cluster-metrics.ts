@@ -1,4 +1,6 @@
-/** Adds up the metrics of all balancers, and says what they lack. Pure. */
+/**
+ * Adds up the metrics of all load balancers, and reports which data is missing. This file does no I/O.
+ */
 import type {
   FailedRequests,
   FailureList,
@@ -29,19 +31,19 @@ import {
 import { absenceText, failureText } from '../../../balancer/metrics/sentences.ts'
 import { type MetricsLack, gapText, lackText } from './sentences.ts'
 
-/** The responses of all balancers to one question. */
+/** The responses of all load balancers to one metrics query. */
 export interface AllMetrics {
   readonly query: MetricQuery
-  /** The time of the question, by this node's clock. */
+  /** The time of the query, according to this node's clock. */
   readonly untilMs: number
-  /** The response of each balancer, by its name. */
+  /** The response of each load balancer, keyed by its name. */
   readonly responses: ReadonlyMap<string, Counts>
   readonly missing: readonly MissingBalancer[]
 }
 
 /**
- * A step has a gap only if at least this much time was not measured. Even a complete step can lack one
- * or two samples, because a sample belongs to the step in which it ends.
+ * A time step counts as having a gap only if at least this much of it was not measured. Even a complete
+ * step can be one or two samples short, because a sample is assigned to the step in which it ends.
  */
 const GAP_MS_MIN = 3_000
 const REQUESTS_LISTED = 20
@@ -55,7 +57,10 @@ export function allMetricsOf(query: MetricQuery, wallMs: number, all: AllCounts)
   return { query, untilMs: Math.round(wallMs), responses, missing }
 }
 
-/** A request counts when it begins, and its outcome when it ends. So `requests` is raised to cover all outcomes. */
+/**
+ * Converts a tally to request counts. A request is counted when it starts, but its outcome when it
+ * ends, so `requests` is raised if necessary to be at least as large as each outcome count.
+ */
 export function requestCountsOf(tally: Tally, windowMs: number): RequestCounts {
   const [failed, clientErrors] = [Math.round(tally.failed), Math.round(tally.clientErrors)]
   const requests = Math.max(Math.round(tally.requests), failed, clientErrors)
@@ -123,7 +128,7 @@ function seriesOf(all: AllMetrics): MetricSeries {
   const { rangeMs, stepMs } = STEPS[range]
   const balancers = [...all.responses.values()].map(metrics => ({
     metrics,
-    // The clocks of two hosts may differ.
+    // Align the time steps, because the clocks of two hosts may differ.
     shiftMs: Math.round((all.untilMs - metrics.untilMs) / stepMs) * stepMs,
     rollups: new Map(metrics.steps.map(rollup => [startOfStep(rollup.atMs, stepMs), rollup])),
   }))
@@ -142,8 +147,8 @@ function seriesOf(all: AllMetrics): MetricSeries {
 }
 
 /**
- * Adds up the traffic of a pool in one time step, as a point of a chart.
- * @param rollups one rollup from each balancer
+ * Adds up a pool's traffic in one time step to form a point of a chart.
+ * @param rollups one rollup from each load balancer
  */
 function pointOf(rollups: readonly Rollup[], pool: string): Omit<MetricPoint, 'atMs'> {
   const parts = rollups.map(({ pools, measuredMs }) => {
@@ -157,7 +162,7 @@ function pointOf(rollups: readonly Rollup[], pool: string): Omit<MetricPoint, 'a
     }
   })
   const { requests, failed, clientErrors, waiting, times } = parts.reduce(addTally, emptyTally())
-  // One failure in half an hour must not become 0.
+  // Round to significant digits, so that a rate of one failure in half an hour doesn't become 0.
   const rounded = (rate: number) => Number(rate >= 100 ? rate.toFixed() : rate.toPrecision(3))
   return {
     requests: rounded(requests),
@@ -169,8 +174,8 @@ function pointOf(rollups: readonly Rollup[], pool: string): Omit<MetricPoint, 'a
 }
 
 /**
- * Returns how much of a period a balancer has not measured. `beginMs` and `endMs` are times of that
- * balancer's clock.
+ * Returns how many milliseconds of a period a load balancer did not measure, or 0 if that is less than
+ * `GAP_MS_MIN`. `beginMs` and `endMs` are times on that load balancer's clock.
  */
 function gapIn(metrics: Counts, beginMs: number, endMs: number, rollup: Rollup | undefined): number {
   const { sinceMs = metrics.untilMs, untilMs, whole } = metrics

@@ -6,33 +6,39 @@ import type { RequestCause } from '../alerts/request-alert.ts'
 
 const KEPT_MAX = 200
 /**
- * The length limit for a request's method and path in a sentence. Paths are untrusted, so `nameOf` cuts
- * them, and replaces characters that are special to a shell.
+ * The maximum length of a request's method and path in a message. Paths are untrusted, so `nameOf`
+ * truncates them and replaces characters that are special to a shell.
  */
 const PATH_LENGTH_MAX = 80
 
 /**
- * Remembers the requests that have ended early in the last ten minutes, and why. Messages can then name
- * these requests.
+ * Remembers the requests that ended prematurely in the last ten minutes, and why, so that messages can
+ * name these requests.
  */
 export class RequestCauses {
-  /** The newest is last. */
+  /** The remembered requests, oldest first. */
   #requests: readonly (AccessRecord & Pick<RequestCause, 'code'>)[] = []
 
-  /** The numbers of requests that HAProxy could not read. They have no pool and no path. */
+  /**
+   * For each sample, the number of requests that HAProxy could not parse. Such requests have no pool
+   * and no path.
+   */
   #unread: readonly { readonly atMs: number; readonly count: number }[] = []
 
-  /** The requests that have failed by `client_limits`. */
+  /** The requests that were refused because of `client_limits`. */
   #refused: readonly AccessRecord[] = []
 
-  /** The visitors of these requests. The one with the most is first. */
+  /**
+   * The clients whose requests were refused because of `client_limits`. The client with the most
+   * refused requests comes first.
+   */
   get refused(): { readonly address: string; readonly pool: string }[] {
     return byFrequency(this.#refused, ({ client, pool }) => `${client} ${pool}`).flatMap(([first]) =>
       first ? { address: first.client, pool: first.pool } : [],
     )
   }
 
-  /** The number of requests that were too large, or not HTTP. */
+  /** The number of requests that were too large or were not HTTP. */
   get unread(): number {
     return sumOf(this.#unread, 'count')
   }
@@ -44,7 +50,8 @@ export class RequestCauses {
     this.#unread = [...this.#unread, { atMs, count }].filter(
       second => second.count > 0 && Math.abs(atMs - second.atMs) < RECENT_MS,
     )
-    // A 503 is the limit of a whole pool, which `connections-full` explains.
+    // Skip requests that got a 503, which means that the limit of the whole pool was reached. The
+    // `connections-full` alert reports that.
     const refused = earlyEnds.filter(request => isOverLimit(request) && request.status !== 503)
     this.#refused = [...this.#refused, ...refused]
       .filter(request => atMs - request.atMs < RECENT_MS)
@@ -57,14 +64,18 @@ export class RequestCauses {
     this.#requests = recent.slice(-KEPT_MAX)
   }
 
-  /** Returns one cause for each kind and pool, the most frequent first. */
+  /**
+   * Groups the requests since `sinceMs` by cause and pool, and returns one entry per group, with the
+   * most frequent first.
+   */
   since(sinceMs: number): RequestCause[] {
     const recent = this.#requests.filter(({ atMs }) => atMs >= sinceMs)
     return byFrequency(recent, ({ code, pool }) => `${code} ${pool}`).flatMap(group => {
       const [first] = group
       if (first === undefined) return []
       const requests = byFrequency(group, nameOf).flatMap(same => same.slice(0, 1).map(nameOf))
-      // A client's timeout of 3 s is logged as 2,998 ms, and sentences round down.
+      // Round to 100 ms, because a client's timeout of 3 s is logged as 2,998 ms, which messages would
+      // round down.
       const tookMs = Math.min(...group.map(({ durationMs }) => Math.round(durationMs / 100) * 100))
       return [{ code: first.code, pool: first.pool, requests: requests.slice(0, 3), tookMs }]
     })

@@ -1,7 +1,7 @@
-/** The sentences that say which data is missing from the traffic metrics. */
+/** The messages that explain which data is missing from the traffic metrics. */
 import { formatAge, joinNames } from '../../../base/tools/index.ts'
 
-/** Something that the metrics of some balancers lack. */
+/** A reason why the metrics of some load balancers are incomplete. */
 export type MetricsLack = 'log-off' | 'log-unknown' | 'sampled' | 'unsaved'
 
 export function lackText(lack: MetricsLack, balancers: readonly string[]): string {

@@ -3,7 +3,10 @@ import { sampleOf } from '../../../../test/support/sample-traffic.ts'
 import type { AccessRecord } from '../../../balancer/haproxy/index.ts'
 import { TrafficWatch } from './traffic-watch.ts'
 
-/** Returns the alerts after some seconds. Each second has its requests, and the failures of each visitor. */
+/**
+ * Returns the alerts after the given seconds of traffic. Each second consists of its number of
+ * requests, followed by each client's number of failures.
+ */
 function alertsAfter(...seconds: (readonly [requests: number, ...failures: number[]])[]) {
   const watch = new TrafficWatch()
   for (const [index, [requests, ...failures]] of seconds.entries()) {

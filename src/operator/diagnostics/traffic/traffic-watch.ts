@@ -9,17 +9,30 @@ import {
 import { LASTING_CAUSES, type RequestAlert, type RequestCause } from '../alerts/request-alert.ts'
 import { RequestCauses } from './request-causes.ts'
 
-/** `requests-fail` looks at the last 10 s. With fewer than 20 requests, it looks back for up to a minute. */
+/**
+ * The time window for the `requests-fail` alert. It normally covers the last 10 s, but is extended to
+ * up to a minute if it contains fewer than 20 requests.
+ */
 const WINDOW_MS = { min: 10_000, max: 60_000 }
-/** While failures go on for more than 10 s, it looks back for this many requests. Otherwise a quiet site's alert would flap. */
+/**
+ * Once failures have continued for more than 10 s, the window is extended until it contains this many
+ * requests. Otherwise the alert would flap on a site with little traffic.
+ */
 const LASTING_REQUESTS_MIN = 200
-/** Failures have stopped if so many of them were due since the last one. By chance, that happens once in 400 times. */
+/**
+ * Failures are considered to have stopped if, at their previous rate, more than this many would have
+ * been expected since the last failure. The probability of that happening by chance is 1 in 400.
+ */
 const MISSED_FAILURES_MAX = 6
-/** `requests-fail` needs so many failed requests, which are such a share. A scanner can cause one or two. */
+/**
+ * The minimum number and share of failed requests for the `requests-fail` alert. A scanner alone can
+ * cause one or two failures.
+ */
 const FAILED = { countMin: 3, shareMin: 0.01 }
 /**
- * The alert is critical if so many visitors have failures, and if these are such a share even without
- * the visitor who has the most. So nobody makes an outage by asking for errors.
+ * The thresholds at which `requests-fail` becomes critical. At least `visitorsMin` clients must be
+ * affected, and the failures must reach `countMin` and `shareMin` even without the client that has the
+ * most. This prevents one client from causing an outage alert by requesting pages that fail.
  */
 const WIDESPREAD = { visitorsMin: 3, countMin: 3, shareMin: 0.05 }
 /**
@@ -27,27 +40,36 @@ const WIDESPREAD = { visitorsMin: 3, countMin: 3, shareMin: 0.05 }
  * all requests, and at least `requestsMin` requests in a minute.
  */
 const PROXY = { shareMin: 0.5, requestsMin: 3 }
-/** An alert needs this many unreadable requests in ten minutes. Scanners always send a few that are not HTTP. */
+/**
+ * The number of unparsable requests within ten minutes that triggers an alert. Scanners always send a
+ * few requests that are not HTTP.
+ */
 const UNREAD_MIN = 10
-/** `client-limited` names so many further addresses. */
+/** The maximum number of additional addresses that the `client-limited` alert names. */
 const OTHERS_MAX = 4
 
-/** Has the conditions of the alerts that come from the counts of this balancer. Pure. */
+/**
+ * Evaluates the conditions of the alerts that are based on this load balancer's traffic counts. This
+ * class does no I/O.
+ */
 export class TrafficWatch {
-  /** The samples of the last minute. The newest is first. */
+  /** The samples of the last minute, newest first. */
   #samples: readonly Pick<Sample, 'atMs' | 'wallMs' | 'spanMs' | 'pools' | 'refused'>[] = []
-  /** The time of the last failure of each pool that has one in `#samples`. */
+  /** The time of the last failure in each pool that has a failure in `#samples`. */
   readonly #failedAtMs = new Map<string, number>()
   readonly #causes = new RequestCauses()
   #visitors: NotableVisitors = { full: undefined, proxies: [], limited: [], addressCount: 0 }
   #alerts: readonly RequestAlert[] = []
 
-  /** The alerts whose conditions have held at the last sample. */
+  /** The alerts whose conditions were true at the last sample. */
   get alerts(): readonly RequestAlert[] {
     return this.#alerts
   }
 
-  /** Call this each second. @param sample undefined if HAProxy has not answered. The alerts then stay as they are */
+  /**
+   * Adds a sample and reevaluates the alerts. Call this every second.
+   * @param sample undefined if HAProxy did not respond, in which case the alerts stay unchanged
+   */
   add(nowMs: number, sample: Sample | undefined): void {
     if (sample === undefined) return
     this.#samples = this.#samples.filter(({ atMs }) => nowMs - atMs < WINDOW_MS.max)
@@ -77,7 +99,7 @@ export class TrafficWatch {
       ? long
       : this.#window(pool, nowMs, RECENT_REQUESTS_MIN)
     const failed = sumOf(samples, failedIn)
-    const requests = Math.max(begun, failed) // a request can begin before the window, and fail in it
+    const requests = Math.max(begun, failed) // A request can start before the window and fail inside it.
     if (failed < Math.max(FAILED.countMin, FAILED.shareMin * requests)) return []
     const cause =
       this.#causes
@@ -89,7 +111,11 @@ export class TrafficWatch {
     ]
   }
 
-  /** Returns the newest samples of a pool. `goesOn`: their failures go on, and have done so for more than 10 s. */
+  /**
+   * Returns a pool's latest samples, covering at least 10 s and, if available, `requestsMin` requests.
+   * In the result, `goesOn` is true if the failures have lasted for more than 10 s and have not
+   * stopped.
+   */
   #window(pool: string, nowMs: number, requestsMin: number) {
     const samples: PoolSample[] = []
     const failing: { readonly atMs: number; readonly requestsSince: number }[] = []
@@ -143,7 +169,10 @@ export class TrafficWatch {
   }
 }
 
-/** The limits have their own alerts. So a flooder cannot wake anybody by getting himself refused. */
+/**
+ * Counts the failed requests in a sample, excluding those that were refused because of a limit. Limits
+ * have separate alerts, so a client can't wake up an operator by flooding the site until it is refused.
+ */
 function failedIn({ failed, limited }: PoolSample): number {
   return failed - limited
 }
@@ -163,7 +192,10 @@ function isLasting(cause: RequestCause): cause is RequestCause & RequestAlert {
   return LASTING_CAUSES.some(code => code === cause.code)
 }
 
-/** Names the requests that servers have answered with a status 5xx, the most frequent first. */
+/**
+ * Finds the requests to which servers responded with a 5xx status, with the most frequent first.
+ * Returns undefined if there are none.
+ */
 function errorResponsesIn(pool: string, samples: readonly PoolSample[]): RequestCause | undefined {
   const errors = samples.flatMap(({ failures }) =>
     failures.filter(({ code, path }) => code === 'server-error' && path !== '*'),

@@ -1,4 +1,4 @@
-/** Collects the facts for a question from this node and from other agents. */
+/** Collects the facts for a query from this node and from other agents. */
 import type { AddressReport, DrainReport, HistoryRecord } from '../../../cluster/api/index.ts'
 import { hasTunnel } from '../drivers/link.ts'
 import type { HostFacts } from '../responses.ts'
@@ -38,24 +38,27 @@ import { matchesMember, nameInEventLog } from './search-term.ts'
 
 const CONDITIONS = ['stopping', 'starting', 'overloaded'] as const
 const PROBE_MS = 1_500
-/** Time limit for reading drains, event log or files. The API's client waits 10 s in total. */
+/** The timeout for reading drains, the event log or files. The API client waits 10 s in total. */
 const READ_TIMEOUT_MS = 4_000
 const RECORDS_MAX = 60
-/** Members that fail within this time of each other probably have one cause. */
+/** Members that fail within this time of each other probably fail for the same reason. */
 const TOGETHER_MS = 30_000
-/** Members that failed longer ago do not count as failed together. */
+/**
+ * Members that failed longer ago than this are ignored when counting the members that failed together.
+ */
 const TOGETHER_AGE_MS_MAX = 3_600_000
-/** The kinds of records about this node as a whole. */
+/** The kinds of event log records that concern this node as a whole. */
 const NODE_RECORDS = ['receipt', 'command', 'guard', 'outlier', 'service', 'address'] as const
 
 /**
  * Collects the facts about a search term.
- * @param searchTerm a name or an address. Undefined means this node, and all servers that it knows
+ * @param searchTerm a name or an address. If it is undefined, the facts cover this node and all servers
+ *   that it knows.
  * @param isQuick if true, saves time in four ways:
- * - It probes no server.
+ * - It doesn't probe any server.
  * - It skips the event log.
  * - It reads the configuration files only after an error.
- * - It uses the last responses of other agents instead of asking them.
+ * - It uses the last responses of other agents instead of querying them.
  */
 export async function collectFacts(
   sources: Sources,
@@ -66,9 +69,10 @@ export async function collectFacts(
   const node = serf.local().name
   const known = sources.overview.known()
   const replicas = findReplicas(known, searchTerm)
-  // The first replica has the name of its service, but the question is about all.
+  // The first replica has the same name as its service, but a query for that name is about all
+  // replicas.
   const service = replicas === undefined ? findLocalService(sources, searchTerm) : undefined
-  // Other agents do not know the service by its name, but as `node:port`, or by its pool.
+  // Other agents don't know the service by its name. They know it as `node:port`, or by its pool.
   const sharedName =
     service?.endpoint === undefined
       ? (replicas?.pool ?? searchTerm)
@@ -139,7 +143,10 @@ export async function collectFacts(
   }
 }
 
-/** Finds a service of this host. On a balancer, a pool or member with this name has priority. */
+/**
+ * Finds the service on this host that the search term names. On a load balancer, a pool or member with
+ * the same name takes precedence, and the result is then undefined.
+ */
 function findLocalService({ services, serf, balancer }: Sources, searchTerm: string | undefined) {
   if (searchTerm === undefined) return undefined
   const others = balancer === undefined ? [] : [...balancer.status().pools, ...serf.members()]
@@ -148,8 +155,8 @@ function findLocalService({ services, serf, balancer }: Sources, searchTerm: str
 }
 
 /**
- * Finds the members that the search term concerns. Without a term, a balancer returns all members, and
- * any other node returns only itself and those that have failed.
+ * Finds the members that the search term refers to. Without a search term, a load balancer returns all
+ * members, and any other node returns only itself and the members that have failed.
  */
 function findMembers(sources: Sources, searchTerm: string | undefined, own: AgentFacts): SerfMember[] {
   const { serf, balancer } = sources
@@ -170,15 +177,19 @@ function findMembers(sources: Sources, searchTerm: string | undefined, own: Agen
   )
 }
 
-/** Returns the pool of plain Serf members: `plain_pool` on a balancer, otherwise `web`. */
+/**
+ * Returns the pool that plain Serf members belong to, which is `plain_pool` on a load balancer and
+ * `web` elsewhere.
+ */
 function defaultPoolOf({ balancer }: Sources): string {
   return balancer?.settings().plain_pool ?? 'web'
 }
 
 /**
- * Asks the agents of `members`. If this node is not a balancer, also asks the balancers.
- * @param searchTerm the subject of the question. Without it, a balancer asks the members for all their
- *   facts, and any other node asks about itself
+ * Requests the facts from the agents of `members`. If this node is not a load balancer, it also queries
+ * the load balancers.
+ * @param searchTerm the subject of the query. Without it, a load balancer requests all facts from the
+ *   members, and any other node asks about itself.
  */
 async function askOthers(
   sources: Sources,
@@ -204,8 +215,8 @@ async function askOthers(
 }
 
 /**
- * Marks each fact with the name of the agent that was asked. So no agent can answer in the name of
- * another.
+ * Labels each fact with the name of the agent that was queried, so that an agent can't respond in the
+ * name of another.
  */
 function factsFrom(node: string, { services, pools, servers }: HostFacts): AgentFacts {
   return {
@@ -216,8 +227,8 @@ function factsFrom(node: string, { services, pools, servers }: HostFacts): Agent
 }
 
 /**
- * Returns the drains that this balancer has stored. `sessions` counts only this balancer's open
- * requests.
+ * Returns the drains that this load balancer has stored. `sessions` counts only the open requests on
+ * this load balancer.
  */
 function localDrains({ balancer, addresses }: Sources, { servers }: AgentFacts): DrainFacts[] {
   const records = balancer?.drains.active() ?? []
@@ -360,7 +371,8 @@ async function readBalancerFacts(
   isQuick: boolean,
 ): Promise<BalancerFacts | undefined> {
   const { balancer, clock } = sources
-  // If the files had an error that is now corrected, `fileProblem` also ends the alert about it.
+  // Read the files again after an error even in quick mode, because `fileProblem` also clears the alert
+  // once the error has been corrected.
   const readsFiles = !isQuick || sources.raised().some(raised => 'message' in raised)
   const fileProblem = readsFiles ? await withLimit(clock, sources.fileProblem()) : undefined
   if (balancer === undefined) return undefined
@@ -377,7 +389,7 @@ async function readBalancerFacts(
   }
 }
 
-/** Returns undefined if the work takes too long. */
+/** Waits for `work`, but returns undefined if it takes longer than `READ_TIMEOUT_MS`. */
 async function withLimit<T>(clock: Clock, work: Promise<T>): Promise<T | undefined> {
   const timeout = deferred<undefined>()
   const timer = clock.after(READ_TIMEOUT_MS, () => timeout.resolve(undefined))

@@ -32,8 +32,9 @@ const SHOW_ALL_MAX = 4
 const SHOWN_MAX = 40
 
 /**
- * Returns one block of facts for each service, member, server, drain and detection that concerns the question.
- * @param isWell true if the answer names no error
+ * Returns one block of facts for each service, member, server, drain and detection that is relevant to
+ * the query.
+ * @param isWell true if the result of the query contains no fault
  */
 export function evidenceOf(facts: Facts, isWell: boolean): WhyEvidence[] {
   const { node, balancer, eventLogProblem, searchTerm } = facts
@@ -43,7 +44,8 @@ export function evidenceOf(facts: Facts, isWell: boolean): WhyEvidence[] {
     isAboutNode ||
     name === searchTerm ||
     subjects.some(subject => subject.name === name || subject.address === name)
-  // Who asks about a whole pool or site, or about a host that is well, does not want a page for each healthy server.
+  // A user who asks about a whole pool or site, or about a healthy host, doesn't want a page of details
+  // for every healthy server.
   const isAboutSite = facts.pools.some(({ name }) => name === searchTerm) || facts.routes?.length
   const hasSeveralServers = new Set(facts.servers.map(({ address }) => address)).size > 1
   const allMax = isAboutSite || (isWell && hasSeveralServers) ? 1 : SHOW_ALL_MAX
@@ -135,7 +137,7 @@ function memberEvidence({ node, raised }: Facts, member: MemberFacts): WhyEviden
     address,
     tags: Object.entries(member.tags).map(([key, value]) => `${key}=${value}`),
     failures: member.failures || undefined,
-    held: member.isUnstable || undefined, // alive again, but counts as failed
+    held: member.isUnstable || undefined, // alive again, but still treated as failed
     refused,
     rival: rival && `${rival.name} has ${rival.endpoint}`,
     foreignKey: hasOtherKey || undefined,
@@ -190,8 +192,8 @@ function drainEvidence(node: string, drain: DrainFacts): WhyEvidence {
 }
 
 /**
- * Returns the block of facts for one report of outlier detection. In the block, the field `acts` says
- * what the detector is doing.
+ * Returns the block of facts for one outlier detection. The block's `acts` field describes what the
+ * detector is doing.
  */
 function detectionEvidence(node: string, report: Detection): WhyEvidence {
   const { detector, pool, server } = report

@@ -6,9 +6,9 @@ import { type AllMetrics, failuresOf } from '../traffic/cluster-metrics.ts'
 const POOLS_MAX = 4
 
 /**
- * Picks the failed and the slow requests for the search term. For a site or pool, picks all of them. For
- * a server, picks only that server's failed requests.
- * @returns one list for each pool with such requests
+ * Selects the failed and slow requests that match the search term. For a site or a pool, the result has
+ * both kinds. For a server, it has only that server's failed requests.
+ * @returns one list for each pool that has such requests, for at most `POOLS_MAX` pools
  */
 export function failingRequests(all: AllMetrics, facts: Facts): FailureList[] {
   const { searchTerm = '', servers, titles, routes = [] } = facts

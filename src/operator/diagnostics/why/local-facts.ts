@@ -1,4 +1,7 @@
-/** Collects what this agent knows: its services and, on a balancer, the servers in HAProxy. */
+/**
+ * Collects what this agent knows about its services and, on a load balancer, about the servers in
+ * HAProxy.
+ */
 import { createHash } from 'node:crypto'
 import type { HostEnvironment, ProbeFacts } from '../responses.ts'
 import { concurrenciesIn } from '../../../cluster/tags/index.ts'
@@ -29,7 +32,7 @@ const BODY_LENGTH_MAX = 200
 
 /**
  * Collects the facts about this agent's services, servers and pools.
- * @param probeMs the time limit for each probe. With 0, nothing is probed
+ * @param probeMs the timeout of each probe. Pass 0 to skip the probes.
  */
 export async function localFacts(
   sources: Sources,
@@ -43,12 +46,18 @@ export async function localFacts(
   return { services, servers, pools: poolFacts(sources) }
 }
 
-/** Returns the last failure of a service, unless the service has been ready for long since then. */
+/**
+ * Returns a service's last failure, or undefined if the service has since been ready for longer than
+ * `RECENT_MS`.
+ */
 export function recentFailureOf({ state, failure }: ServiceStatus, stateAgeMs: number) {
   return state === 'ready' && stateAgeMs > RECENT_MS ? undefined : failure
 }
 
-/** Tells why a ready instance is being replaced, or why it has recently replaced another one. */
+/**
+ * Returns the reason why a ready instance is being replaced, or why it recently replaced the previous
+ * instance. Returns undefined if neither applies.
+ */
 export function replacementOf({ state, replaceCause, replaced }: ServiceStatus, stateAgeMs: number) {
   if (state !== 'ready') return undefined
   if (replaceCause !== undefined) return { code: 'being-replaced', cause: replaceCause } as const
@@ -60,7 +69,8 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
   const { name: node, ip } = sources.serf.local()
   const matches = ({ name, endpoint, owner, spec, state, failure }: ServiceStatus) => {
     if (name === searchTerm) return true
-    // HAProxy and keepalived have alerts of their own. But those end when HAProxy runs again after a crash.
+    // HAProxy and keepalived have separate alerts. HAProxy's alerts clear as soon as it is running
+    // again, so include HAProxy here if it has recovered from a crash.
     if (owner === 'balancer' && searchTerm === undefined)
       return state === 'ready' && failure !== undefined
     if (owner === 'balancer' || owner === 'vip') return false
@@ -72,7 +82,8 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
     const stateAgeMs = Math.max(0, sources.clock.wallMs() - service.since)
     const failure = recentFailureOf(service, stateAgeMs)
     const replacement = replacementOf(service, stateAgeMs)
-    const needsPorts = service.state === 'starting' || searchTerm !== undefined // the search reads all of /proc
+    // Finding the ports reads all of /proc.
+    const needsPorts = service.state === 'starting' || searchTerm !== undefined
     return {
       node,
       name: service.name,
@@ -127,7 +138,7 @@ async function serverFacts(
   const servers = pools
     .flatMap(pool => pool.servers.map(server => ({ pool: pool.name, ...server })))
     .filter(server => matchesServer(searchTerm, server) || isOfSite(server))
-  // If there are too many servers, only those out of traffic are probed.
+  // If there are too many servers to probe them all, probe only the servers that are out of rotation.
   const candidates =
     servers.length <= PROBES_MAX ? servers : servers.filter(({ state }) => state !== 'ready')
   const probed = new Set(candidates.slice(0, PROBES_MAX))
@@ -137,12 +148,14 @@ async function serverFacts(
     const drift = drifts.findLast(drift => drift.server === `${pool}/${name}`)
     const target = probed.has(server) ? checkTarget(balancer.settings().pools[pool], server) : undefined
     return {
-      balancer: node, // first, because V8 would give each object that begins with a spread a class of its own
+      // Must come first, because V8 creates a separate hidden class for each object that starts with a
+      // spread.
+      balancer: node,
       ...server,
       address: formatAddress(server),
       reason: toSentence(reason),
       why: reason.code,
-      haproxyWeight: weight, // replaced in the next line if HAProxy has the server
+      haproxyWeight: weight, // overwritten by the next line if HAProxy has the server
       ...statisticsFor(byName, byAddress, server, series),
       recent: series?.recentRequests(clock.nowMs()) ?? NO_REQUESTS,
       drift: drift && { outcome: toSentence(drift), agoMs: clock.nowMs() - drift.atMs },
@@ -182,7 +195,7 @@ async function readStatistics({
   log,
   raised,
 }: Sources): Promise<readonly ServerStatistics[]> {
-  if (raised().some(({ code }) => code === 'haproxy-down')) return [] // the question would only time out
+  if (raised().some(({ code }) => code === 'haproxy-down')) return [] // the query would just time out
   try {
     return (await balancer?.serverStatistics()) ?? []
   } catch (failure) {
@@ -212,11 +225,13 @@ function statisticsFor(
   const found = rows.find(row => row.backend === server.pool) ?? rows[0]
   if (found === undefined) return {}
   const { status, weight, check, statusAgeMs, traffic } = found
-  // A pool has a second backend with the same servers, for requests that are unsafe to retry.
+  // Each pool has a second backend with the same servers, for requests that are unsafe to retry. Add
+  // its traffic too.
   const namesakes = server.slot === undefined ? byName.get(found.server) : rows
   const unsafe = namesakes?.find(row => row.backend === `${found.backend}.unsafe`)
   const total = unsafe === undefined ? traffic : addTraffic(traffic, unsafe.traffic)
-  // HAProxy's own counters include the errors of versions that are gone, and a reload resets them.
+  // Take these counts from the agent's metrics, because HAProxy's counters include errors from earlier
+  // releases and are reset by a reload.
   const { requests = 0, errors = 0, connectErrors = 0, broken = 0 } = series?.totals ?? {}
   const counts = { requests, errors5xx: errors, connectErrors, responseErrors: broken }
   return { status, haproxyWeight: weight, check, statusAgeMs, traffic: { ...total, ...counts } }
@@ -240,14 +255,14 @@ function addTraffic(a: Traffic, b: Traffic): Traffic {
 }
 
 /**
- * The target of a probe. `acceptsAnyStatus` is true if the pool's health check has `expect`. The probe
- * cannot judge the HTTP status then, because only HAProxy evaluates `expect`.
+ * The target of a probe. `acceptsAnyStatus` is true if the pool's health check has an `expect` rule.
+ * Only HAProxy can evaluate that rule, so the probe then ignores the HTTP status.
  */
 type Target = ProbeTarget & { readonly acceptsAnyStatus?: boolean }
 
 /**
- * Returns the target for a probe that imitates HAProxy's health check. Undefined if the pool uses TLS or
- * the PROXY protocol.
+ * Builds the target for a probe that imitates HAProxy's health check. Returns undefined if the pool is
+ * unknown, or if it uses TLS or the PROXY protocol.
  */
 function checkTarget(pool: PoolSettings | undefined, server: ServerStatus): Target | undefined {
   if (pool === undefined || pool.server_tls !== null || pool.send_proxy !== null) return undefined
@@ -302,9 +317,11 @@ export function environmentsOf({ services, serf }: Sources): HostEnvironment[] {
 }
 
 /**
- * Hashes a value, so that hosts can compare it: once without `ownWords`, and after a space as it is.
- * @param ownWords this host's name and address. They are expected to differ between hosts, except where all hosts
- *   name one, such as that of their database
+ * Hashes the value of an environment variable, so that hosts can compare it. Returns two short hashes
+ * separated by a space: first of the value with `ownWords` removed, then of the unchanged value.
+ * @param ownWords this host's name and IP address. Values are expected to differ in these words from
+ *   host to host. The second hash covers the case in which all hosts refer to the same host, such as
+ *   their database host.
  */
 function digestOf(value: string, ownWords: readonly string[]): string {
   const words = ownWords.map(word => word.replaceAll(/\W/g, '\\$&')).join('|')

@@ -14,7 +14,10 @@ const WELL: HostFacts = {
   servers: [],
 }
 
-/** @param responseOf returns undefined for a member that does not answer */
+/**
+ * Creates a fake cluster of `size` members that all have the given tags.
+ * @param responseOf returns a member's response, or undefined if the member doesn't respond
+ */
 function clusterOf(
   size: number,
   tags: Record<string, string>,
@@ -43,7 +46,7 @@ function clusterOf(
     clock,
     peers: { canAsk: () => true, askEach: askEach as never },
   })
-  /** @returns how often a response was news */
+  /** Lets `seconds` pass, and returns in how many of them a response contained something new. */
   const stay = async (seconds: number) => {
     let news = 0
     for (let i = 0; i < seconds; i++) {

@@ -14,42 +14,52 @@ interface OtherAgentsDeps {
 
 /** The time limit for another agent's response. It is short, because a person may be waiting. */
 const TIMEOUT_MS = 2_000
-/** The number of agents that are asked in one round. */
+/** The maximum number of agents to query in one round. */
 const ASKED_MAX = 16
 /**
- * A healthy agent is asked again when its response is this old: `perMember` for each member, but at least
- * `min`. So at most two healthy agents are asked per second.
+ * How old a healthy agent's response can get before the agent is queried again: `perMember` times the
+ * number of members, but at least `min`. This limits the queries to healthy agents to two per second.
  */
 const WELL_AGE_MS = { min: 5_000, perMember: 500 }
-/** The backoff between requests to a member that has never answered. It may be a plain Serf agent. */
+/**
+ * The backoff between requests to a member that has never responded. Such a member may be a plain Serf
+ * agent.
+ */
 const UNANSWERED_BACKOFF = { minMs: 1_000, maxMs: 600_000 }
 /**
- * A response above `usual` is kept only while all such responses stay below `inAll`. A member can invent
- * others, and can give each of them the largest response.
+ * Size limits for cached responses. Responses larger than `usual` are only cached as long as their
+ * combined size stays within `inAll`. The limit is needed because a malicious member could invent other
+ * members, and send a response of the maximum size for each of them.
  */
 const KEPT_BYTES = { usual: 16 * 1024, inAll: 2 ** 20 }
 
-/** True if a response with this many bytes of JSON may be kept beside the responses of the other members. */
+/**
+ * Returns true if a response with this many bytes of JSON fits into the cache, given the `others` that
+ * are already cached.
+ */
 export function mayKeep(bytes: number, others: readonly { readonly bytes: number }[]): boolean {
   const large = others.filter(other => other.bytes > KEPT_BYTES.usual)
   return bytes <= KEPT_BYTES.usual || sumOf(large, 'bytes') + bytes <= KEPT_BYTES.inAll
 }
 
 interface Known {
-  /** The member's state when it was last asked, as JSON: its tags, and whether a server is down. */
+  /**
+   * A JSON string of the member's state when it was last queried: its tags, and whether any of its
+   * servers was down.
+   */
   readonly state: string
   readonly askedAtMs: number
-  /** The number of questions so far. */
+  /** How many times the member has been queried. */
   readonly questions: number
-  /** The last response. It stays if the agent does not answer again. */
+  /** The most recent response. It is kept even if the agent doesn't respond to later queries. */
   readonly response?:
     | { readonly facts: HostFacts; readonly atMs: number; readonly bytes: number }
     | undefined
 }
 
 /**
- * Caches the last facts of each other agent. The summary cannot wait for a request over the network, and
- * all views must show the same facts.
+ * Caches the most recent facts from every other agent, because the summary can't wait for a network
+ * request, and because all views must show the same facts.
  */
 export class OtherAgents {
   readonly #deps: OtherAgentsDeps
@@ -60,12 +70,15 @@ export class OtherAgents {
     this.#deps = deps
   }
 
-  /** True if there are other members, and this agent lacks the cluster key to ask them. */
+  /**
+   * True if the cluster has other members, but this agent can't query them because it lacks the cluster
+   * key.
+   */
   get needsKey(): boolean {
     return !this.#deps.peers.canAsk('GET /internal/facts') && this.#members().length > 0
   }
 
-  /** Returns the last responses of the members that are alive. */
+  /** Returns the most recent response of each member that is alive, keyed by member name. */
   lastResponses(): Map<string, HostFacts> {
     const nowMs = this.#deps.clock.nowMs()
     const members = new Map(this.#members().map(member => [member.name, member]))
@@ -80,9 +93,9 @@ export class OtherAgents {
   }
 
   /**
-   * Asks `nodes` for their facts about the search term `what`, with probes. Never throws. Asks nobody if
-   * this agent has no cluster key.
-   * @returns the `responses`, and in `silent` the asked nodes that have not answered
+   * Queries `nodes` for their facts about the search term `what`, including probes. Never throws. If
+   * this agent has no cluster key, no node is queried.
+   * @returns the `responses`, and in `silent` the names of the queried nodes that didn't respond
    */
   async askAbout(nodes: readonly string[], what: string) {
     const { peers } = this.#deps
@@ -97,8 +110,9 @@ export class OtherAgents {
   }
 
   /**
-   * Asks up to `ASKED_MAX` members for their facts, with probes. Members with a problem are asked first.
-   * @returns the names of the asked members that run services, but have not answered
+   * Queries up to `ASKED_MAX` members for their facts, including probes. Members that have a problem
+   * come first.
+   * @returns the names of the queried members that run services but didn't respond
    */
   async askAll(): Promise<string[]> {
     const likely = this.#members().filter(member => runsServices(member) || this.#mayAnswer(member))
@@ -106,7 +120,7 @@ export class OtherAgents {
     return silent.filter(runsServices).map(({ name }) => name)
   }
 
-  /** Asks each member with an unready service why the service is not ready. */
+  /** Queries each member that has an unready service, to find out why the service isn't ready. */
   async askUnready(): Promise<void> {
     await this.#ask(
       this.#members().filter(member => unreadyPool({ member }) !== undefined),
@@ -115,10 +129,11 @@ export class OtherAgents {
   }
 
   /**
-   * Asks the members that have changed, and those whose response is too old. Call it each second.
-   * @param down members with a server that fails its checks
-   * @param unwellAgeMs a member that is not well is asked again after this time
-   * @returns true if a response can change the alerts
+   * Queries the members whose state has changed or whose cached response is too old. Call this once a
+   * second.
+   * @param down the names of the members that have a server with failing health checks
+   * @param unwellAgeMs how long to wait before querying an unhealthy member again
+   * @returns true if the responses may have changed the alerts
    */
   async askDue(down: ReadonlySet<string>, unwellAgeMs: number): Promise<boolean> {
     const nowMs = this.#deps.clock.nowMs()
@@ -132,7 +147,8 @@ export class OtherAgents {
     const due = members.filter(member => {
       const known = this.#known.get(member.name)
       if (known === undefined || hasChanged(member)) return true
-      // A service without a pool can crash without any change of tags.
+      // Query healthy members too from time to time, because a service without a pool can crash without
+      // changing the member's tags.
       const ageMsMax = isUnwell(member) ? Math.min(unwellAgeMs, wellAgeMs) : wellAgeMs
       const pauseMs =
         known.response === undefined && !runsServices(member)
@@ -146,8 +162,9 @@ export class OtherAgents {
   }
 
   /**
-   * Asks up to `ASKED_MAX` members: first the members with a problem, then those asked longest ago.
-   * @returns the members that have not answered
+   * Queries up to `ASKED_MAX` members. Members that have a problem come first, followed by the members
+   * that were queried least recently.
+   * @returns the members that didn't respond
    */
   async #ask(
     members: readonly SerfMember[],
@@ -162,7 +179,8 @@ export class OtherAgents {
         (a, b) => Number(this.#isUnwell(b)) - Number(this.#isUnwell(a)) || lastMsOf(a) - lastMsOf(b),
       )
       .slice(0, ASKED_MAX)
-    // Until the response comes, the last one counts, and the member is not asked a second time.
+    // Record the query before sending it, so that the member isn't queried again while the request is
+    // pending. The previous response stays in use until the new response arrives.
     for (const member of asked) {
       const { state = '', questions = 0, response } = this.#known.get(member.name) ?? {}
       this.#known.set(member.name, {
@@ -180,7 +198,7 @@ export class OtherAgents {
       const others = [...this.#known.values()].flatMap(other =>
         other === known ? [] : (other.response ?? []),
       )
-      // Only a question with a search term asks for pools and servers.
+      // Don't cache pools and servers, because they are only requested together with a search term.
       const response = { facts: { ...facts, pools: [], servers: [] }, atMs: askedAtMs, bytes }
       this.#known.set(name, { ...known, response: mayKeep(bytes, others) ? response : undefined })
     }
@@ -200,7 +218,7 @@ export class OtherAgents {
     return alerts.some(isFault) || services.some(isBad) || unreadyPool({ member }) !== undefined
   }
 
-  /** False for a member that has been asked, and has never answered. */
+  /** Returns false for a member that has been queried before but has no cached response. */
   #mayAnswer({ name }: SerfMember): boolean {
     const known = this.#known.get(name)
     return known === undefined || known.response !== undefined
@@ -214,17 +232,19 @@ export class OtherAgents {
 }
 
 /**
- * True if the member is alive and has a tag such as `pool.web` or `scale.web`. A member without such a
- * tag serves no pool, or does not run Muster.
+ * Returns true if the member is alive and announces a pool or local replicas. Any other live member
+ * either serves no pool or doesn't run Muster.
  */
 export function runsServices(member: SerfMember): boolean {
   return member.status === 'alive' && (poolsIn(member).length > 0 || localReplicasIn(member).size > 0)
 }
 
 /**
- * Brings a cached response up to date: adds `ageMs` to the ages of its services. A ready service that has
- * failed lately keeps its age, because it may have crashed again. Also removes a ready service if the
- * member's record says that it is not ready, because the record is newer.
+ * Brings a cached response up to date by adding `ageMs` to the state age of each service. The exception
+ * is a ready service that failed recently, because it may have crashed again in the meantime.
+ *
+ * Also removes a ready service if the member's record says that the service isn't ready, because the
+ * record is newer than the response.
  */
 function asOfNow(facts: HostFacts, ageMs: number, member: SerfMember): HostFacts {
   const unready = unreadyPoolsIn(member)

@@ -1,4 +1,4 @@
-/** Answers `GET /internal/facts`, with which another agent asks for the facts of this host. */
+/** Handles `GET /internal/facts`, which other agents call to get this host's facts. */
 import type { Handlers } from '../../../cluster/api/index.ts'
 import type { SharedAlert } from '../responses.ts'
 import type { ServiceReason, ServiceStatus } from '../../../host/supervisor/index.ts'
@@ -9,14 +9,14 @@ import { collectFacts } from './collect.ts'
 import { environmentsOf, localFacts } from './local-facts.ts'
 import type { Sources } from './sources.ts'
 
-/** The time limit for the probes that an agent makes before it answers. */
+/** The timeout of the probes that an agent runs before it responds. */
 const PROBE_MS = 600
 /**
- * At most this many requests may run probes at the same time. Further requests are answered without
- * probes.
+ * The maximum number of requests that can run probes at the same time. Further requests get a response
+ * without probe results.
  */
 const PROBING_MAX = 4
-/** The limits of the schema `HostFacts`. */
+/** The maximum list lengths that the `HostFacts` schema accepts. */
 const LISTED_MAX = { services: 200, servers: 200, pools: 2_000 }
 /** The maximum number of alerts that an agent sends to another agent. */
 export const SHARED_ALERTS_MAX = 100
@@ -26,10 +26,11 @@ export function answerFacts(all: Sources): Handlers['GET /internal/facts'] {
   return async ({ what, probe }, { isRestricted }) => {
     const sources =
       isRestricted === true ? { ...all, services: () => all.services().map(withoutOutput) } : all
-    // The response to a probe can have a stack trace.
+    // Don't run probes for restricted callers, because the response to a probe can contain a stack
+    // trace.
     const mayProbe = probe === true && isRestricted !== true && probing < PROBING_MAX
     if (mayProbe) probing++
-    // A balancer tells its servers only if the question names some.
+    // A load balancer only reports its servers if the request has a search term.
     const asked = what === undefined ? { ...sources, balancer: undefined } : sources
     const { services, servers, pools } = await localFacts(asked, mayProbe ? PROBE_MS : 0, what).finally(
       () => {

@@ -1,4 +1,4 @@
-/** Formats the replicas for the API. */
+/** Converts the state of a service's replicas into API responses. */
 import type { ScaleList, ScaleReport } from '../../../cluster/api/index.ts'
 import { alertText } from '../../../base/tools/index.ts'
 import { type Replicas, replicasSentence } from '../../../replicas/autoscaler/index.ts'
@@ -16,7 +16,8 @@ export function scaleReport(replicas: Replicas): ScaleReport {
     serving: host.serving,
     starting: host.starting,
     isLost: false,
-    // With a fixed port, each host that runs a replica is at its limit.
+    // A service with a fixed port makes every host that runs a replica `full`, so only mention that
+    // when scaling is blocked.
     note: hostNote(
       host.unschedulable === 'full' && !isBlocked(replicas)
         ? { ...host, unschedulable: undefined }
@@ -45,7 +46,7 @@ export function scaleReport(replicas: Replicas): ScaleReport {
   }
 }
 
-/** Answers `GET /v1/scale`. */
+/** Builds the response to `GET /v1/scale`. */
 export async function scaleList(sources: Sources, shown: readonly Replicas[]): Promise<ScaleList> {
   const facts = await collectFacts(sources, undefined, { isQuick: true })
   const scale = shown.map(replicas => ({
@@ -54,7 +55,7 @@ export async function scaleList(sources: Sources, shown: readonly Replicas[]): P
     isBlocked: isBlocked(replicas),
     alerts: [
       ...replicaAlerts(facts, replicas),
-      // The command of a pool has alerts of its own.
+      // Add the separate alerts that a pool's scale command raises.
       ...facts.raised
         .filter(raised =>
           raised.code === 'cannot-ask'
@@ -63,7 +64,7 @@ export async function scaleList(sources: Sources, shown: readonly Replicas[]): P
         )
         .map(raised => makeAlert(raised, facts)),
     ]
-      .filter(({ code }) => code !== 'scale-overridden') // `sentence` says that
+      .filter(({ code }) => code !== 'scale-overridden') // `sentence` already says this
       .map(alertText),
   }))
   return { scale }

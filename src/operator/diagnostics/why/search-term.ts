@@ -9,23 +9,32 @@ import {
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import { poolsIn, readEndpoints, localReplicasIn } from '../../../cluster/tags/index.ts'
 
-/** True if the search term means the server or its pool. An undefined term means all servers. */
+/**
+ * Returns true if the search term refers to the server or its pool. An undefined term matches all
+ * servers.
+ */
 export function matchesServer(searchTerm: string | undefined, server: NamedServer): boolean {
   return searchTerm === undefined || searchTerm === server.pool || matchesName(searchTerm, server)
 }
 
-/** True if the search term means the member, or one of its servers or pools. @param defaultPool the pool of plain Serf members */
+/**
+ * Returns true if the search term refers to the member, or to one of its servers or pools.
+ * @param defaultPool the pool that plain Serf members belong to
+ */
 export function matchesMember(searchTerm: string, member: SerfMember, defaultPool: string): boolean {
   const { name, ip } = member
   if ([name, ip, formatAddress(member)].includes(searchTerm)) return true
-  // A member without a ready service has no endpoints, but still names its pool.
-  const pool = searchTerm.replace(`/${name}`, '') // from `POOL` or `POOL/MEMBER`
+  // A member without a ready service has no endpoints, but it still announces its pool.
+  const pool = searchTerm.replace(`/${name}`, '') // the term is `POOL` or `POOL/MEMBER`
   if (poolsIn(member).includes(pool) || localReplicasIn(member).has(searchTerm)) return true
   const { endpoints } = readEndpoints(member, defaultPool)
   return endpoints.some(endpoint => matchesServer(searchTerm, { name, ip, ...endpoint }))
 }
 
-/** Finds the server in `servers` that a search term means. Returns its name in the event log. */
+/**
+ * Finds the server that a search term refers to, and returns the name under which the event log lists
+ * that server.
+ */
 export function nameInEventLog(
   searchTerm: string,
   servers: readonly { readonly pool: string; readonly name: string; readonly address: string }[],

@@ -14,7 +14,10 @@ const WELL: SinkStatus = {
   lostBytes: 0,
 }
 
-/** Makes the watch of the balancer `lb`. `web-2` has told the sinks `other`. */
+/**
+ * Creates the `SinkWatch` of the load balancer `lb`, whose log sinks are `own`. The host `web-2`
+ * reported the sinks in `other`.
+ */
 function watchOf(own: SinkStatus[], other: readonly SinkStatus[] = []) {
   const clock = new VirtualClock()
   const serf = { local: () => ({ name: 'lb' }) as SerfMember }

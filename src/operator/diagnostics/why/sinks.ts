@@ -1,4 +1,7 @@
-/** Shows how the sinks of `log.ship` are doing: those of this host, and on a balancer those of all hosts. */
+/**
+ * Reports the status of the log sinks in `log.ship`. Every host reports its own sinks, and a load
+ * balancer also reports the sinks of all other hosts.
+ */
 import type { SinkReport } from '../../../cluster/api/index.ts'
 import type { HostFacts } from '../responses.ts'
 import {
@@ -17,18 +20,21 @@ import type { OtherAgents } from './other-agents.ts'
 
 interface Deps {
   readonly serf: Pick<Serf, 'local'>
-  /** The last responses of other agents. Only a balancer asks them. */
+  /** The most recent responses from other agents. Only a load balancer queries other agents. */
   readonly others: Pick<OtherAgents, 'lastResponses'>
   readonly clock: Clock
   /** Returns the sinks of this host. */
   readonly own: () => readonly SinkStatus[]
 }
 
-/** The status of a sink as an agent sends it to other agents. It lacks the sink's target. */
+/** The status of a log sink as it is sent to other agents, without the sink's target. */
 type ToldStatus = HostFacts['sinks'][number]
 type HostSink = ToldStatus & { readonly host: string; readonly target?: string }
 
-/** The time for which a sink must fail before it has an alert. A restart of the sink is shorter. */
+/**
+ * How long a log sink must have been failing before an alert is raised. This is longer than a restart
+ * of the sink takes.
+ */
 const FAILING_MS_MIN = 30_000
 /**
  * Replaces `FAILING_MS_MIN` for a sink that has never accepted a line. Such a sink probably has a wrong
@@ -36,14 +42,18 @@ const FAILING_MS_MIN = 30_000
  */
 const FIRST_FAILING_MS_MIN = 3_000
 const BEHIND_MS_MIN = 60_000
-/** Lost and rejected lines are an alert for this long. Their counts stay in `status`. */
+/**
+ * How long the alert about lost or rejected log lines stays active. The counts remain visible in
+ * `status` afterward.
+ */
 const LOSS_ALERT_MS = 3_600_000
 
 export class SinkWatch {
   readonly #deps: Deps
   /**
-   * Detects new losses of this host's sinks. `sum` is a sink's lost bytes plus its number of gaps of
-   * unknown size. `atMs` is the time at which `sum` last changed.
+   * Tracks when each of this host's log sinks last lost lines. `sum` adds up the sink's lost bytes and
+   * its number of gaps of unknown size, so it changes with every new loss. `atMs` is the time at which
+   * `sum` last changed.
    */
   readonly #losses = new Map<string, { readonly sum: number; readonly atMs: number }>()
 
@@ -65,7 +75,10 @@ export class SinkWatch {
     }))
   }
 
-  /** Returns one alert for all hosts that have the same problem with a sink. */
+  /**
+   * Returns the alerts about log sinks. Hosts that have the same problem with the same sink share one
+   * alert.
+   */
   alerts(): SinkAlert[] {
     return [...groupBy(this.#all(), ({ sink }) => sink).values()].flatMap(alertsOf)
   }
@@ -76,7 +89,7 @@ export class SinkWatch {
     if (sinks.length === 0) return []
     const host = serf.local().name
     return [
-      // The query of a URL can have a key.
+      // Remove the URL's query string, because it can contain a secret key.
       ...sinks.map(sink => ({ ...sink, host, target: sink.target.replace(/\?.*/, '') })),
       ...[...others.lastResponses()]
         .sort(([a], [b]) => (a < b ? -1 : 1))
@@ -147,7 +160,10 @@ function isFailing({ failure, shippedRecords }: ToldStatus): boolean {
   return failure !== undefined && failure.forMs >= msMin
 }
 
-/** Returns for example `5 s behind (12 KiB); has failed for 5 s: no response`. */
+/**
+ * Describes the state of a log sink, for example `5 s behind (12 KiB); has been failing for 5 s: no
+ * response`.
+ */
 function noteOf({
   behindBytes,
   behindMs,

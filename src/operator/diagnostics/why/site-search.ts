@@ -1,10 +1,13 @@
-/** Finds the containers and routes that match a host name, a container's name or a Compose service. */
+/** Finds the containers and routes that match a domain, a container name or a Compose service. */
 import type { BalancerSettings } from '../../../balancer/haproxy/index.ts'
 import { type LabeledServerStatus, coversHost, coversPath } from '../../../balancer/routes/index.ts'
 import type { Facts } from '../alerts/facts.ts'
 import type { Sources } from './sources.ts'
 
-/** Matches a host name or URL, such as `https://shop.example.org:8443/api`. Captures host and path. */
+/**
+ * Matches a domain or a URL such as `https://shop.example.org:8443/api`, and captures the domain and
+ * the path.
+ */
 const SITE = /^(?:https?:\/\/)?([*\w.-]+?)\.?(?::\d+)?(\/[^?#]*)?(?:[?#].*)?$/
 
 export type SiteMatches = Required<Pick<Facts, 'containers' | 'routes'>>
@@ -22,7 +25,8 @@ export function findSites(
     const [, pattern = '', ownPath = ''] = /^([^/]*)(.*)$/.exec(route) ?? []
     return coversHost(pattern, host) && (path === undefined || coversPath(ownPath, `${path}$`))
   }
-  // A container in a pool counts only if the requests really go there. A more exact route can have them.
+  // A container in a pool only matches if the requests are really routed to that pool, because a more
+  // specific route may take them instead.
   const matches = (labeled: LabeledServerStatus) =>
     namesOf(labeled).includes(searchTerm) ||
     (balancer !== undefined && labeled.pool !== undefined
@@ -31,7 +35,7 @@ export function findSites(
   return { containers: containers().filter(matches), routes }
 }
 
-/** Lists the names by which people ask for a container. */
+/** Lists the names that a user can search for to find a container. */
 export function namesOf({
   container: { name, host, project, service },
   pool,
@@ -48,8 +52,8 @@ export function namesOf({
 }
 
 /**
- * Finds the routes that requests for a host name and path take. Without `path`, covers all paths of the
- * host.
+ * Finds the routes that handle requests for a domain and path. If `path` is undefined, returns the
+ * routes for all paths of the domain.
  */
 export function findRoutes(
   { frontends }: BalancerSettings,

@@ -27,7 +27,7 @@ import type { AddressStatus } from '../../../balancer/vip/index.ts'
 import type { RaisedAlert } from '../alerts/facts.ts'
 import type { OtherAgents } from './other-agents.ts'
 
-/** The facts that the balancer of this node provides. */
+/** The facts that this node's load balancer provides. */
 export interface BalancerSource {
   readonly balancer: Pick<Balancer, 'onReceipt'>
   readonly metrics: Metrics
@@ -35,9 +35,9 @@ export interface BalancerSource {
   providers(): readonly ReportProvider[]
   status(): BalancerStatus
   settings(): BalancerSettings
-  /** Maps each pool that labels have made to its display name. */
+  /** Maps each pool that was created from container labels to its display name. */
   titles(): ReadonlyMap<string, string>
-  /** The default pools that answer 404, because they have never been used. */
+  /** The default pools that respond with 404 because they have never been used. */
   unusedPools(): readonly string[]
   /** @throws RuntimeSocketError */
   serverStatistics(): Promise<readonly ServerStatistics[]>
@@ -53,31 +53,43 @@ export interface Sources {
   readonly hasJoinList: boolean
   readonly eventLog: Pick<EventLog, 'read' | 'problem'>
   readonly services: () => readonly ServiceStatus[]
-  /** The containers with labels: on a balancer those of all hosts, otherwise those of this host. */
+  /**
+   * The containers that have labels. A load balancer lists the containers of all hosts, and any other
+   * host lists only its own.
+   */
   readonly containers: () => readonly LabeledServerStatus[]
-  /** The applications of this host that have no complete deploy yet. */
+  /** The applications on this host that haven't completed their first deploy. */
   readonly undeployed: () => readonly string[]
   readonly schedules: () => readonly ScheduleReport[]
   /** The alerts that the parts of this agent raise. */
   readonly raised: () => RaisedAlert[]
-  /** The faults of the other balancers. Empty if this node is not a balancer. */
+  /** The faults that the other load balancers report. Empty if this node isn't a load balancer. */
   readonly reported: () => readonly Alert[]
-  /** Returns the wall clock time since which a firing alert has held. Only a balancer knows it. */
+  /**
+   * Returns the wall clock time at which the condition of a firing alert began. Only load balancers
+   * track this time.
+   */
   readonly sinceOf: (id: string) => number | undefined
   readonly certificates: () => readonly CertificateMessage[]
   readonly drains: () => Promise<readonly DrainReport[]>
   /** Returns the reports of the log sinks. Empty if `log.ship` is not set. */
   readonly sinks: () => readonly SinkReport[]
   readonly ownSinks: () => HostFacts['sinks']
-  /** The shared addresses. Empty if this node is not a balancer. */
+  /** The status of the virtual IPs. Empty if this node isn't a load balancer. */
   readonly addresses: () => readonly AddressStatus[]
-  /** Asks the balancers for the shared addresses. Empty if none answers. */
+  /**
+   * Asks the load balancers for the status of the virtual IPs. Returns an empty list if no load
+   * balancer responds.
+   */
   readonly askForAddresses: () => Promise<readonly AddressReport[]>
-  /** Undefined if this node is not a balancer. */
+  /** Undefined if this node isn't a load balancer. */
   readonly balancer: BalancerSource | undefined
   /** Returns the error in the configuration files that prevents applying them, if any. */
   readonly fileProblem: () => Promise<BalancerProblem | undefined>
-  /** Runs the checks that must ask other members: the balancers' settings, and a Serf query. Never throws. */
+  /**
+   * Runs the checks that have to contact other members: the check of the load balancers' settings, and
+   * a Serf query. Never throws.
+   */
   readonly slowChecks: () => Promise<RaisedAlert[]>
   /**
    * Reads the configuration files, and warns if their keys differ from the keys that this agent uses.

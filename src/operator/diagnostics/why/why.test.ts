@@ -56,7 +56,10 @@ const STATUS = {
   ],
 } as unknown as BalancerStatus
 
-/** The facts of the balancer lb-1, which has the service app in its own pool. */
+/**
+ * Returns the sources of facts for the load balancer lb-1, which also runs the service `app` in the
+ * pool `web`.
+ */
 function sources(...others: SerfMember[]): Sources {
   const clock = new VirtualClock()
   const serf = {
@@ -165,7 +168,7 @@ test.each([
 ])('the status of %s no longer shows an error in the files after its correction', async (_, host) => {
   let raised: ReturnType<Sources['raised']> = [{ code: 'config-invalid', message: 'a typo' }]
   const fileProblem = async () => {
-    raised = [] // as `Configuring` does if the files have the active configuration
+    raised = [] // as `Configuring` does when the files match the active configuration
     return undefined
   }
   const { alerts } = await quickReport({ ...host, raised: () => raised, fileProblem })

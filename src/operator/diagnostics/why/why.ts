@@ -1,4 +1,6 @@
-/** Answers `muster why`, `muster doctor` and the alerts of `muster status`. */
+/**
+ * Builds the reports for `muster why` and `muster doctor`, and the alerts that `muster status` shows.
+ */
 import {
   type Alert,
   type HistoryRecord,
@@ -46,9 +48,10 @@ const HINTS_MAX = 5
 const ALERTS_MAX = 50
 
 /**
- * Makes the answer of `muster why`.
- * @param askForMetrics asks all balancers for the metrics of their last minutes
- * @throws NotFoundError if the cluster, HAProxy, this host and the event log all lack the name
+ * Builds the report that `muster why` prints.
+ * @param askForMetrics asks all load balancers for their metrics from the last few minutes
+ * @throws NotFoundError if the search term matches nothing in the cluster, in HAProxy, on this host or
+ *   in the event log
  */
 export async function whyReport(
   sources: Sources,
@@ -79,8 +82,9 @@ export async function whyReport(
 }
 
 /**
- * Finds the alerts without asking members that are well.
- * @returns `missing`: the servers that their pools should have, but do not have
+ * Collects the current alerts quickly, by not querying healthy members.
+ * @returns the `alerts`, the replica counts in `scale`, and in `missing` the servers that should be in
+ *   a pool but aren't
  */
 export async function quickReport(sources: Sources) {
   const [scaled] = await Promise.all([
@@ -108,7 +112,10 @@ function scheduleStates({ searchTerm, nowMs }: Facts, { schedules }: Sources): s
     )
 }
 
-/** A member can have the name of a certificate, so the answer is about both. */
+/**
+ * Adds the alerts and states of the certificate that matches the search term. A member and a
+ * certificate can have the same name, in which case the result covers both.
+ */
 function withCertificate(
   { alerts, states, related }: Answer,
   facts: Facts,
@@ -152,7 +159,7 @@ function alertReport(alert: ActiveAlert, { sinceOf }: Sources): Alert {
   return { ...toPublic(alert), sinceMs, isPending: isPending || undefined }
 }
 
-/** Says that the search term no longer exists, although the event log shows that it did. */
+/** Returns the message for a search term that appears in the event log but no longer exists. */
 function goneText(facts: Facts): string {
   const about = { facts, name: nameInEventLog(facts.searchTerm ?? '', facts.servers) }
   return say`${about.name} is no longer ${lastRemoval(about)?.why === 'unlisted' ? 'listed' : 'in the cluster'}; its last record is from ${ago(about, lastProofOfExistence(facts)?.at)}; to see it: ${shell`muster history ${about.name}`}`
@@ -199,7 +206,10 @@ function notFoundMessage(
   return `nothing is called ${quote(searchTerm)}: no member, server, pool, service, container, site or address has this name, and it does not appear in the event log${hint}`
 }
 
-/** Shortens a receipt, the event log's record of a change in HAProxy. */
+/**
+ * Shortens a receipt, which is the event log's record of a change in HAProxy. Other records are
+ * returned unchanged.
+ */
 function shortenRecord(record: HistoryRecord, { searchTerm, servers }: Facts): HistoryRecord {
   if (record.kind !== 'receipt') return record
   const { commands: _, ...rest } = record // `muster history` shows the commands
@@ -209,7 +219,7 @@ function shortenRecord(record: HistoryRecord, { searchTerm, servers }: Facts): H
     change =>
       name === undefined || [change['server'], change['address'], change['pool']].includes(name),
   )
-  // If no change matches the search term, the report has changes of other servers.
+  // If no change matches the search term, show the changes to other servers instead.
   return {
     ...rest,
     changes: (matching.length === 0 ? changes : matching).slice(0, CHANGES_PER_RECORD_MAX),

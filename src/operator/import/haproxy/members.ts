@@ -1,4 +1,7 @@
-/** Makes the pools of a haproxy.cfg, and for each backend the `server` line of a member. */
+/**
+ * Derives pools from the backends of a `haproxy.cfg`. For each backend, it also builds the template for
+ * the `server` lines of cluster members.
+ */
 import { isIP } from 'node:net'
 import { groupBy } from '../../../base/tools/index.ts'
 import type { ImportedSettings } from '../imported.ts'
@@ -25,7 +28,7 @@ export interface Pool {
 /** The template loop that writes a `server` line for each member into one backend. */
 export interface Loop {
   readonly below: CfgLine
-  /** The existing `server` line whose options are copied to the members. */
+  /** The existing `server` line from which the members' `server` lines copy their options. */
   readonly model: CfgLine
   /** The `server` line of a member, as Handlebars source. */
   readonly text: string
@@ -37,7 +40,7 @@ interface Option {
   /** Undefined for a keyword that Muster does not know. */
   readonly inheritance: Inheritance | undefined
   readonly value: string | undefined
-  /** The option as it is written. */
+  /** The option exactly as it appears in the file. */
   readonly text: string
 }
 
@@ -61,7 +64,7 @@ interface Backend {
 }
 
 /**
- * Makes the pools from the backends of a haproxy.cfg.
+ * Builds the pools from the backends of a `haproxy.cfg`.
  * @param escape escapes text from the file, so that Handlebars prints it literally
  */
 export function poolsOf(sections: readonly CfgSection[], escape: (text: string) => string): Pool[] {
@@ -78,7 +81,7 @@ export function poolsOf(sections: readonly CfgSection[], escape: (text: string) 
 }
 
 /**
- * Reads a section as a backend that members can join.
+ * Parses a section as a backend that members can join.
  * @returns undefined if the section is disabled, or has no server with a network address
  */
 function backendOf(section: CfgSection): Backend | undefined {
@@ -130,7 +133,10 @@ function optionsOf({ words, spans }: CfgLine, start: number): Option[] {
   return options
 }
 
-/** Returns the options of the `default-server` lines above a line. */
+/**
+ * Returns the options of all `default-server` lines above line `number`, including those that the
+ * section inherits.
+ */
 function defaultsAt(section: CfgSection | undefined, number: number): Option[] {
   if (section === undefined) return []
   const lines = section.lines.filter(line => line.words[0] === 'default-server' && line.number < number)
@@ -156,14 +162,14 @@ function isActive(server: Server): boolean {
 }
 
 /**
- * True if the server has a network address of its own. False for a socket, and for a wildcard address,
- * with which HAProxy forwards to the client's original destination.
+ * Returns true if the server has a specific network address. Returns false for a socket, and for a
+ * wildcard address, which makes HAProxy forward to the client's original destination.
  */
 function isOnNetwork({ host }: Server): boolean {
   return !/^(?:\w+@|\/|(?:\*|0\.0\.0\.0|::|)$)/.test(host)
 }
 
-/** Makes a valid name, which no other pool has. */
+/** Derives a valid, unique pool name from the name of a backend, and adds it to `taken`. */
 function poolName(backend: string, taken: Set<string>): string {
   const valid = backend.replace(/[^A-Za-z0-9_-]+/g, '-').replace(/^[-_]+/, '') || 'pool'
   let name = valid.slice(0, 48)
@@ -184,11 +190,15 @@ function settingsOf(backend: Backend): ImportedSettings {
 }
 
 /**
- * Matches the server options that make HAProxy's check differ from plain HTTP to the server's own port.
+ * Matches the server options that make HAProxy's health check anything other than plain HTTP to the
+ * server's regular port.
  */
 const OTHER_CHECK = /^(?:port|addr|ssl|proto|socks4|source|namespace|check-.*|send-proxy.*)$/
 
-/** Returns the path of a health check if the agent can send the same request. */
+/**
+ * Returns the path of the backend's HTTP health check, or undefined if the agent couldn't send the same
+ * request as HAProxy.
+ */
 function checkPathOf({ section, model }: Backend): string | undefined {
   const words = findSetting(section, 'option', 'httpchk')?.words.slice(2) ?? []
   const path = words.at(-1) ?? ''
@@ -216,7 +226,8 @@ function loopOf(
   })
   const all = [...defaults, ...model.own]
   const hasNoPort = /^(?:[+-]\d+|0|)$/.test(model.port ?? '-')
-  const isTracking = valueOf(all, 'track') !== undefined && !inherited.includes('check') // then it has no state of its own
+  // A tracking server has no state of its own.
+  const isTracking = valueOf(all, 'track') !== undefined && !inherited.includes('check')
   const getsCheck = !all.some(({ keyword }) => /^(?:check|no-check|track)$/.test(keyword))
   const needsPort = hasNoPort && !isTracking && valueOf(all, 'port') === undefined
   const options = [
@@ -227,7 +238,8 @@ function loopOf(
     isOn(defaults, 'disabled', 'enabled') && 'enabled',
     valueOf(all, 'weight') === undefined && 'weight {{weight}}',
   ].filter(option => option !== false)
-  // Without the colon, HAProxy would take the end of an IPv6 address for the port.
+  // The colon is needed even without a port, or HAProxy would mistake the end of an IPv6 address for
+  // the port.
   const address = hasNoPort ? `{{ip}}:${model.port}` : '{{address}}'
   const text = `${indentOf(model.line)}server {{server}} ${[address, ...options].join(' ')}`
   return {
@@ -250,8 +262,8 @@ function loopOf(
 }
 
 /**
- * Returns the members' form of an option whose value differs for each server, such as `cookie`.
- * @returns undefined if members use the model server's value unchanged
+ * Returns the template text for an option whose value is different for each server, such as `cookie`.
+ * @returns undefined if members can use the value from the `model` server unchanged
  */
 function ownOption(
   { keyword, value = '' }: Option,
@@ -260,9 +272,11 @@ function ownOption(
 ): string | undefined {
   if (keyword === 'cookie') return 'cookie {{server}}'
   if (keyword === 'id') return 'id {{id}}'
-  if (keyword === 'agent-addr' && value !== model.host) return undefined // one agent for all servers
+  // All servers share one agent-check address.
+  if (keyword === 'agent-addr' && value !== model.host) return undefined
   if (keyword !== 'track') return `${keyword} {{ip}}`
-  // A member can track its server in another backend only if that backend lists the same members.
+  // `track` refers to a server in another backend. Members can only use it if that backend lists the
+  // same members, and otherwise get their own health check.
   const [name, server] = value.split('/')
   const isOther = ({ section }: Backend) =>
     section.name === name && !section.servers.includes(model.line)
@@ -270,8 +284,9 @@ function ownOption(
 }
 
 /**
- * True if members join as backups. They do so if the backend has backups and at most one active server.
- * Such a backend is often a database, which must not get a second writer.
+ * Returns true if members should join as `backup` servers, which is the case if the backend has
+ * `backup` servers and at most one active server. Such a backend is often a database, which must not
+ * get a second writer.
  */
 function areMembersBackups({ servers }: Backend): boolean {
   const active = servers.filter(isActive)

@@ -1,4 +1,4 @@
-/** Keywords of old versions, which HAProxy 2.6 or a later one refuses. */
+/** Handles keywords from old HAProxy versions that HAProxy 2.6 or a later version rejects. */
 import { asComment, indentOf, type CfgLine, mayHoldSecret, type Remark } from './sections.ts'
 
 /** The keywords that have a new spelling with the same meaning. */
@@ -14,7 +14,7 @@ const RENAMED: Readonly<Record<string, string>> = {
   'option forceclose': 'option httpclose',
 }
 
-/** The keywords that have no effect on requests any more. */
+/** The keywords that no longer have any effect on requests. */
 const NEEDLESS = ['nbproc 1', 'debug', 'tune.chksize', 'option http-use-htx', 'no option http-use-htx']
 
 /**
@@ -44,6 +44,7 @@ const REPLACED: Readonly<Record<string, string>> = {
     'http-request set-dst url_ip, http-request set-dst-port url_port, and server any 0.0.0.0:0',
 }
 
+/** Returns a remark on how to replace the line if it uses obsolete syntax, and otherwise undefined. */
 export function oldKeyword(line: CfgLine): Remark | undefined {
   const { words, spans } = line
   const text = words.join(' ').replace(/^(req|rsp)i(?=[a-z]+ )/, '$1')
@@ -71,8 +72,8 @@ const NO_TUNNEL =
   'Left out: HAProxy now applies its rules to every request on a connection, not only to the first one.'
 
 /**
- * Fills the placeholders of a replacement from `REPLACED` with the old line's header and condition.
- * Leaves the placeholders if the line is complex, or may hold a secret.
+ * Fills in the placeholders of a replacement rule from `REPLACED`, using the header and condition of
+ * the old line. Keeps the placeholders if the line is too complex or may contain a secret.
  */
 function filledIn(form: string, line: CfgLine): string {
   const [keyword = '', argument = '', ...condition] = line.words
@@ -88,7 +89,10 @@ function filledIn(form: string, line: CfgLine): string {
   ].join(' ')
 }
 
-/** Finds an address in the head of a section. Until HAProxy 1.5, `listen web :80` had the meaning of a `bind` line. */
+/**
+ * Returns a remark that moves an address from a section's header line to a `bind` line, or undefined if
+ * the line has no such address. Until HAProxy 1.5, `listen web :80` implied a `bind` line.
+ */
 function addressInHead(line: CfgLine): Remark | undefined {
   const [kind = '', name, address = '', ...rest] = line.spans
   if (!/^(?:listen|frontend)$/.test(kind) || !address.includes(':') || rest.length > 0) return undefined

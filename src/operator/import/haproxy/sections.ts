@@ -1,11 +1,11 @@
-/** Reads a haproxy.cfg into lines and sections. */
+/** Parses a `haproxy.cfg` into lines and sections. */
 import { SECTIONS, spansOf, unquoted } from '../../../balancer/haproxy/index.ts'
 import type { ImportEffect } from '../differences.ts'
 
 export interface CfgLine {
   readonly number: number
   readonly text: string
-  /** The words as they are written, with their quotes. */
+  /** The words exactly as they appear in the file, including their quotes. */
   readonly spans: readonly string[]
   readonly words: readonly string[]
 }
@@ -14,24 +14,32 @@ export interface CfgSection {
   readonly kind: string
   readonly name: string
   readonly head: CfgLine
-  /** The `defaults` from which it inherits settings. */
+  /** The `defaults` section from which this section inherits settings. */
   readonly base: CfgSection | undefined
   readonly lines: CfgLine[]
   readonly servers: CfgLine[]
-  /** Number of conditions (`.if`) around the section. */
+  /** The number of `.if` blocks that enclose the section. */
   readonly depth: number
-  /** The line below which the members are inserted: the last server line, or the `.endif` below it. */
+  /**
+   * The line below which the `server` lines for members are inserted. This is the section's last
+   * `server` line, or the `.endif` that follows it.
+   */
   end: { readonly line: CfgLine; readonly depth: number } | undefined
 }
 
-/** Something that the operator is told about a line. Only a remark can change a line, so no change is silent. */
+/**
+ * A message to the operator about one line of the file. The import can only change a line through a
+ * remark, so that every change is reported.
+ */
 export interface Remark {
   readonly line: CfgLine
   readonly effect: ImportEffect
   readonly advice: string
-  /** Extra text that is printed in brackets after the line's first words. It holds no secret. */
+  /**
+   * Extra text that is printed in parentheses after the line's first words. It never contains a secret.
+   */
   readonly detail?: string
-  /** The lines that the template has instead of this one. */
+  /** The lines that replace this line in the template. */
   readonly instead?: readonly string[]
   /** The lines that the template adds below this one. */
   readonly below?: readonly string[]
@@ -84,7 +92,10 @@ function addLine(section: CfgSection, line: CfgLine, depth: number): void {
   if (closesServer && depth >= section.depth) section.end = { line, depth }
 }
 
-/** Finds the last line that begins with these words, also among the inherited ones. */
+/**
+ * Finds the last line of the section that begins with the given words. Falls back to the lines that the
+ * section inherits from `defaults`.
+ */
 export function findSetting(
   section: CfgSection | undefined,
   ...begin: readonly string[]
@@ -106,10 +117,16 @@ export function asComment(line: CfgLine): string[] {
   return [`${indentOf(line)}# ${line.text.trim()}`]
 }
 
-/** Keywords whose second word is a name or another keyword, and so no secret. */
+/**
+ * Matches the keywords that are followed by a name or another keyword, so that the second word is safe
+ * to print.
+ */
 const NAMED = /^(?:server|server-template|option|no|stats|timeout|user|peer|acl|log|bind|mode|nbproc)$/
 
-/** Returns the beginning of a line, for messages. The rest may hold a password. */
+/**
+ * Returns the first words of a line, for use in messages. The rest is omitted because it may contain a
+ * password.
+ */
 export function labelOf({ words: [keyword = '', ...rest] }: CfgLine): string {
   if (!/^\.?[a-z][\w.-]*$/.test(keyword)) return '' // for example the second half of a wrapped password
   const shown = NAMED.test(keyword) || SECTIONS.has(keyword) ? rest.slice(0, 1) : []
@@ -118,7 +135,7 @@ export function labelOf({ words: [keyword = '', ...rest] }: CfgLine): string {
 
 const SECRET_WORD = /passw|auth|secret|token|key\b|cookie|bearer|setenv|credential|agent-send|hmac|jwt/i
 
-/** Tells whether the values in a line may be secrets. */
+/** Returns true if the line may contain a secret. */
 export function mayHoldSecret({ text, words }: CfgLine): boolean {
   return SECRET_WORD.test(text) || words[0] === 'user'
 }

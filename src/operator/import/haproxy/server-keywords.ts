@@ -1,9 +1,10 @@
 /**
- * The `server` line of a member is copied from an existing line, the model. This type says what happens
- * to an option of the model:
+ * A member's `server` line is copied from an existing `server` line, which is called the model. This
+ * type says what happens to each of the model's options:
  * - `same`: the member gets the same option.
- * - `own`: the member gets the option with its own value.
- * - `none`: the option is left out. It describes one server's state, identity or host name.
+ * - `own`: the member gets the option, but with its own value.
+ * - `none`: the option is omitted, because it describes the state, identity or host name of one
+ *   particular server.
  */
 export type Inheritance = 'same' | 'own' | 'none'
 
@@ -12,7 +13,10 @@ export interface Keyword {
   readonly hasValue: boolean
 }
 
-/** All options of `server` lines in HAProxy 2.6 to 3.2, from `haproxy -dKcfg`. `=` marks those with a value. */
+/**
+ * All options of `server` lines in HAProxy 2.6 to 3.2, as listed by `haproxy -dKcfg`. A trailing `=`
+ * marks an option that takes a value.
+ */
 const KEYWORDS: Readonly<Record<Inheritance, string>> = {
   own: 'addr= agent-addr= cookie= id= track=',
   none: `backup no-backup disabled enabled guid= redir= init-addr= resolvers= resolve-net= resolve-opts=

@@ -1,6 +1,7 @@
 /**
- * Finds the lines whose meaning depends on how HAProxy is run: on its variables, its folder, its unit
- * and its reloads. All other lines mean the same under Muster, because the same HAProxy reads them.
+ * Finds the lines whose meaning depends on how HAProxy is run: its environment variables, its working
+ * directory, its systemd unit and how often it reloads. All other lines keep their meaning under
+ * Muster, because the same HAProxy reads them.
  */
 import { dirname, resolve } from 'node:path'
 import { asComment, indentOf, type CfgLine, mayHoldSecret, type Remark } from './sections.ts'
@@ -104,7 +105,10 @@ const VARIABLES = `HAProxy now gets its environment variables from the agent. If
 const OWN_VARIABLE =
   /^HAPROXY_(?:LOCALPEER|CFGFILES|MWORKER|CLI|MASTER_CLI|STARTUP_VERSION|BRANCH|\w+_LOG_FMT)$/
 
-/** Finds the environment variables that the file uses. Reports each variable once, at its first use. */
+/**
+ * Returns remarks about the environment variables that the file uses. Each variable is reported once,
+ * at its first use.
+ */
 function variables(lines: readonly CfgLine[]): Remark[] {
   const known = new Set<string>()
   return lines.flatMap(line => {
@@ -114,7 +118,7 @@ function variables(lines: readonly CfgLine[]): Remark[] {
     for (const name of names) known.add(name)
     if (line.words[0] === 'setenv') known.add(line.words[1] ?? '')
     if (names.size === 0) return []
-    // In "pa$$word", the name is a part of the password.
+    // Avoid printing a name that may be part of a password, such as `word` in "pa$$word".
     const isPlain = (name: string) =>
       /^[A-Z][A-Z\d]*_[A-Z\d_]+$/.test(name) || line.text.includes(`\${${name}`)
     const isSafe = !mayHoldSecret(line) || [...names].every(isPlain)
@@ -123,7 +127,7 @@ function variables(lines: readonly CfgLine[]): Remark[] {
   })
 }
 
-/** Matches the address in a line. */
+/** Captures the address from a line that has one, such as a `bind`, `log` or `server` line. */
 const ADDRESS =
   /^(?:bind|log|source|dispatch|stats socket|(?:server|peer|nameserver|mailer|server-template \S+) \S+) (\S+)/
 
@@ -141,8 +145,8 @@ function variablesIn({ spans, words }: CfgLine): string[] {
 }
 
 /**
- * The patterns for the paths of files that HAProxy reads. `base` is the global keyword that sets the
- * base directory for such a path.
+ * Patterns that capture the paths of files that HAProxy reads. `base` is the global keyword, if any,
+ * that sets the base directory for those paths.
  */
 const FILES: readonly { readonly pattern: RegExp; readonly base?: string }[] = [
   {
@@ -156,8 +160,9 @@ const FILES: readonly { readonly pattern: RegExp; readonly base?: string }[] = [
 ]
 
 /**
- * Returns remarks that keep relative paths working. Muster moves HAProxy's configuration file and
- * working directory to other folders. So the template names the old folder with `default-path origin`.
+ * Returns remarks that keep relative paths working. Under Muster, HAProxy has a different configuration
+ * file and working directory, so the template points to the original directory with
+ * `default-path origin`.
  */
 function relativeFiles(lines: readonly CfgLine[], home: string): Remark[] {
   const patterns = FILES.filter(({ base }) => !lines.some(({ words }) => base && words[0] === base))

@@ -14,7 +14,10 @@ function imported(text: string) {
   return { ...rest, template, differences, printed: differencesText(differences), members }
 }
 
-/** Returns the line of a member, without the words that are the same in all. */
+/**
+ * Returns the template's `server` line for cluster members, without the parts that are the same in
+ * every template.
+ */
 function memberLine(lines: string): string | undefined {
   const [line] = imported(HEAD + lines).members
   return line?.replace(/^ *server \{\{server\}\} | weight \{\{weight\}\}|\{\{disabledOption\}\}/g, '')
@@ -50,7 +53,7 @@ test('no line is dropped, changed or added, unless a difference names it', () =>
       const rendered = render(template).split('\n').slice(0, -1)
       const silent = lines.filter((_, at) => !isNamed(at))
       expect(rendered.filter(text => silent.includes(text))).toEqual(silent)
-      // Between two lines that follow each other and are not named, nothing is added.
+      // Nothing is inserted between two consecutive lines if neither is reported as a difference.
       for (const [at, text] of lines.slice(0, -1).entries())
         if (!isNamed(at) && !isNamed(at + 1))
           expect(rendered[rendered.indexOf(text) + 1]).toBe(lines[at + 1])

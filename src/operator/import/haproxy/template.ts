@@ -28,8 +28,8 @@ interface Part {
 }
 
 /**
- * Makes a template from a haproxy.cfg: copies its lines, and adds a loop over a pool's members to each
- * backend. Any other change needs a `Remark`, which tells the operator of the difference.
+ * Converts a `haproxy.cfg` to a template by copying its lines and adding a loop over the pool's members
+ * to each backend. Any other change requires a `Remark`, which tells the operator about the difference.
  */
 export function importHaproxy({ path, text }: SourceFile): Imported {
   const lines = linesOf(text)
@@ -84,7 +84,8 @@ function partsOf(
     pools.flatMap(pool => pool.loops.map(loop => [loop.below, loopPart(loop, pool)])),
   )
   return lines.flatMap(line => {
-    // A later remark replaces the line where an earlier one has kept it.
+    // Apply the remarks in order. A remark can only replace the original line if no earlier remark has
+    // removed it.
     const texts = (byLine.get(line) ?? []).reduce(
       (before, { instead, below = [] }) => [
         ...before.flatMap(kept => (kept === line.text ? (instead ?? kept) : kept)),
@@ -112,7 +113,11 @@ export function escapeBraces(text: string): string {
   )
 }
 
-/** Keeps idle connections open during a reload. Otherwise their clients can lose a request. */
+/**
+ * Returns a remark that adds `option idle-close-on-response` to an HTTP frontend, unless the option is
+ * already set or disabled. The option keeps idle connections open during a reload, so that their
+ * clients don't lose a request.
+ */
 function keepIdleConnections(section: CfgSection): Remark[] {
   const { kind, head, lines } = section
   const option = ['option', 'idle-close-on-response'] as const
@@ -123,12 +128,15 @@ function keepIdleConnections(section: CfgSection): Remark[] {
   return [{ line: head, effect: 'none', advice, below }]
 }
 
-/** Matches HAProxy's closing alerts, which only say that there were errors before. */
+/**
+ * Matches the summary alerts at the end of HAProxy's output, which only say that errors were reported
+ * earlier.
+ */
 const SUMMARY = /^(?:Error\(s\) found|Fatal errors found|Failed to initialize server)/
 
 /**
- * Turns all alerts of `haproxy -c` into differences. Below an alert, HAProxy repeats the faulty line of
- * the file. That repetition is left out.
+ * Converts the alerts in the output of `haproxy -c` to differences. HAProxy repeats the faulty line
+ * below each alert, and that copy is omitted.
  * @param name the name by which `output` refers to the rendered file
  */
 function refusalsIn(

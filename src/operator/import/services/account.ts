@@ -1,6 +1,6 @@
 import type { ImportDifference, ImportEffect } from '../differences.ts'
 
-/** A line of a foreign file that is neither empty nor a comment. */
+/** A line of the imported file that is neither empty nor a comment. */
 export interface FileLine {
   readonly path: string
   readonly line: number
@@ -11,13 +11,13 @@ export interface FileLine {
 }
 
 /**
- * A rule for keys that an importer knows, but does not convert: their pattern, the effect of leaving
- * them out, and the advice for the operator.
+ * A rule for keys that the importer recognizes but doesn't convert. It consists of a pattern for the
+ * keys, the effect of omitting them, and advice for the operator.
  */
 export type LeftOut = readonly [keys: RegExp, effect: ImportEffect, advice: string]
 
 /**
- * Thrown if Muster cannot convert a value. The message tells the operator what to do. It never quotes
+ * Thrown if Muster can't convert a value. The message tells the operator what to do, and never quotes
  * the value.
  */
 export class Refusal extends Error {}
@@ -31,11 +31,11 @@ const UNKNOWN: LeftOut = [
 const MAY_BE_SECRET = /^(command|environment|password|username)/
 
 /**
- * Tracks which lines of a file the importer has handled. The importer gets a line only through `take`,
- * and `close` reports each line that was never taken. So no line can be dropped silently.
+ * Tracks which lines of a file the importer has handled, so that no line can be dropped silently. The
+ * importer can only get a line through `take`, and `close` reports every line that it never asked for.
  */
 export class LineAccount {
-  /** Values of variables that the reader has put into commands. */
+  /** The values of variables that the importer has substituted into commands. */
   readonly secrets: string[] = []
   readonly #open: Set<FileLine>
   readonly #differences: ImportDifference[] = []
@@ -45,8 +45,8 @@ export class LineAccount {
   }
 
   /**
-   * Returns the matching lines, and marks them as handled. The caller must convert them, or report them
-   * with `name`.
+   * Returns the matching lines, and marks them as handled. The caller must either convert these lines
+   * or report them with `name`.
    */
   take(fits: (line: FileLine) => boolean): FileLine[] {
     const lines = [...this.#open].filter(fits)
@@ -55,8 +55,8 @@ export class LineAccount {
   }
 
   /**
-   * Converts a line's value with `read`. If `read` throws a `Refusal`, reports the line as refused and
-   * returns undefined, so that the import can go on.
+   * Converts a line's value with `read`. If `read` throws a `Refusal`, this reports the line as refused
+   * and returns undefined, so that the import can continue.
    */
   convert<T>(line: FileLine | undefined, read: (value: string, line: FileLine) => T): T | undefined {
     try {
@@ -79,9 +79,9 @@ export class LineAccount {
   }
 
   /**
-   * Reports each line that was never taken, with the effect and advice of the first matching `LeftOut`
-   * rule.
-   * @returns all differences
+   * Reports every line that the importer hasn't handled, with the effect and advice of the first
+   * matching `LeftOut` rule.
+   * @returns all differences, including those that were reported earlier
    */
   close(tableFor: (line: FileLine) => readonly LeftOut[]): ImportDifference[] {
     for (const line of this.take(() => true)) {
@@ -103,8 +103,8 @@ function textOf({ key, value }: FileLine, withValue: boolean): string {
 }
 
 /**
- * Makes a `LeftOut` rule.
- * @param keys regular expressions for the keys, separated by white space
+ * Creates a `LeftOut` rule.
+ * @param keys regular expressions for the keys, separated by whitespace
  */
 export function row(keys: string, effect: ImportEffect, advice: string): LeftOut {
   return [new RegExp(`^(${keys.trim().split(/\s+/).join('|')})$`), effect, advice]

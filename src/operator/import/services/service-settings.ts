@@ -9,27 +9,31 @@ export type Variables = Readonly<Record<string, string>>
 
 export const VARIABLE_NAME = /^[A-Za-z_]\w*$/
 
-/** Makes a valid name for a service. */
+/** Converts any name to a valid service name. */
 export function serviceName(name: string): string {
   const valid = name.replace(/[^\w-]+/g, '-').replace(/^[-_]+/, '')
   return valid.slice(0, 48) || 'app'
 }
 
 /**
- * Returns a `command` setting that runs exactly these words. It is normally a quoted shell line. It is a
- * list if a word has a line break, or the program's name has special characters.
+ * Returns a `command` setting that runs exactly these words. The result is normally a shell-quoted
+ * string, but it is a list if a word contains a line break or the program's name contains special
+ * characters.
  */
 export function commandOf(words: readonly string[]): string | readonly string[] {
   const isPlainProgram = /^[\w./-]+$/.test(words[0] ?? '')
   return isPlainProgram && !/[\r\n]/.test(words.join('')) ? words.map(shellQuote).join(' ') : words
 }
 
-/** The signals of Linux on amd64 and arm64, from 1 on. */
+/** The Linux signal names on amd64 and arm64, in numerical order starting at 1. */
 const SIGNAL_NAMES =
   `HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP TSTP
   TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS`.split(/\s+/)
 
-/** Reads `TERM`, `SIGTERM` or `15`. */
+/**
+ * Converts a signal such as `TERM`, `SIGTERM` or `15` to the form `SIGTERM`. Returns undefined for an
+ * unknown signal.
+ */
 function signalNamed(name: string): string | undefined {
   const found = SIGNAL_NAMES.find((known, index) =>
     [known, `SIG${known}`, String(index + 1)].includes(name),
@@ -37,7 +41,10 @@ function signalNamed(name: string): string | undefined {
   return found && `SIG${found}`
 }
 
-/** @throws Refusal */
+/**
+ * Converts a signal's name or number to a service's stop signal.
+ * @throws Refusal if Muster can't stop a service with that signal
+ */
 export function stopSignalOf(name: string): string {
   const signal = SIGNALS.find(known => known === signalNamed(name))
   if (signal === undefined)
@@ -45,7 +52,11 @@ export function stopSignalOf(name: string): string {
   return signal
 }
 
-/** Returns the name of a user who is given by name or number. @throws Refusal */
+/**
+ * Resolves a user name or numeric ID to a user name, and tells the operator if the host has no such
+ * user.
+ * @throws Refusal if the result isn't a valid user name
+ */
 export function userOf(account: LineAccount, line: FileLine, given: string, host: ImportHost): string {
   const known = host.findAccount(given)?.name
   const name = known ?? given
@@ -75,8 +86,9 @@ export function userForFile(account: LineAccount, path: string, host: ImportHost
 }
 
 /**
- * Reports each file that would give its writers the rights of another user.
- * @param user the user whose rights the files get. The default is root
+ * Reports each file that another user can modify, because that user could then run commands with the
+ * privileges of `user`.
+ * @param user the user as whom Muster runs or reads the files. Defaults to root.
  */
 export function checkWriters(
   account: LineAccount,
@@ -96,7 +108,10 @@ export function checkWriters(
   }
 }
 
-/** @throws Refusal */
+/**
+ * Rejects an environment variable that wouldn't work as intended.
+ * @throws Refusal if the value of `PATH` refers to `$PATH`, which isn't expanded
+ */
 export function checkVariable(name: string, value: string): void {
   if (name === 'PATH' && /\$\{?PATH\b/.test(value))
     throw new Refusal(
@@ -104,7 +119,11 @@ export function checkVariable(name: string, value: string): void {
     )
 }
 
-/** Finds the files for a path with `*` or `?` in its last part, in their order. @throws Refusal */
+/**
+ * Expands the wildcards `*` and `?` in the last component of a path, and returns the matching paths in
+ * sorted order.
+ * @throws Refusal if the pattern has a wildcard in a directory name, or contains `[`
+ */
 export function filesLike(pattern: string, host: ImportHost): string[] {
   if (/[*?]/.test(dirname(pattern)) || pattern.includes('['))
     throw new Refusal(
@@ -135,7 +154,10 @@ const ANY_ADDRESS = /(?:^|[ =])(0\.0\.0\.0):(\d{2,5})(?= |$)/
 const SHORT_OPTION =
   /\b(?:puma|rails|rackup|unicorn|thin|next|flask|daphne|http-server|serve|memcached)\b.* -p ()(\d{2,5})(?= |$)/
 
-/** Finds the port in a command's options. `ip` is set if the program listens only there. */
+/**
+ * Finds the port that a program listens on in the program's command line. `ip` is set if the program
+ * listens on only one address.
+ */
 function listenerIn(command: string): { readonly port: number; readonly ip?: string } | undefined {
   const [, host = '', digits] =
     LISTEN_OPTION.exec(command) ?? ANY_ADDRESS.exec(command) ?? SHORT_OPTION.exec(command) ?? []
@@ -150,7 +172,8 @@ function portIn(text: string | undefined): number | undefined {
 }
 
 /**
- * Guesses the port from the command or from the variable PORT, and reports the guess to the operator.
+ * Guesses the port from the command or the `PORT` environment variable, and reports the guess to the
+ * operator.
  */
 export function guessPort(
   account: LineAccount,
@@ -169,7 +192,10 @@ export function guessPort(
   return found
 }
 
-/** Removes the variable PORT if it equals `port`, because the agent sets PORT to that value anyway. */
+/**
+ * Removes the `PORT` environment variable if it equals `port`, because the agent sets `PORT` to that
+ * value anyway.
+ */
 export function withoutPort(variables: Variables, port: number | undefined): Variables {
   const { PORT, ...others } = variables
   return PORT === String(port) ? others : variables

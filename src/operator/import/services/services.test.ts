@@ -7,7 +7,10 @@ import { addToMusterYaml, differencesText, importFile, yamlWithoutSecrets } from
 
 const CONF = '/etc/supervisord.conf'
 
-/** Imports a file. `named` has the effect, line and text of each difference that has a line. */
+/**
+ * Imports a file. In the result, `named` lists the effect, line number and text of each difference that
+ * refers to a line.
+ */
 function imported(path: string, text: string, files = {}) {
   const result = importFile({ path, text }, hostWith(files))
   const { differences = [] } = result
@@ -109,7 +112,7 @@ const SECTIONS = ['', '', '', '[supervisord]\n', '[eventlistener:a]\n', '[group:
 const KEYS =
   `command directory user environment numprocs autostart autorestart exitcodes startsecs startretries stopsignal stopwaitsecs
   stopasgroup killasgroup priority umask stdout_logfile serverurl`.split(/\s+/)
-/** The lines that say what holds anyway. */
+/** Matches lines that only restate a default, and therefore change nothing. */
 const DEFAULT_LINE = /^(autostart=yes|stopasgroup=(false|0)|exitcodes=0|user=0)$/
 const VALUES = fc.oneof(
   fc.constantFrom(
@@ -127,7 +130,8 @@ const VALUES = fc.oneof(
     '%z',
     '-/bin/a $B',
   ),
-  fc.stringMatching(/^[!-"$-:<-[\]-~][ -"$-:<-[\]-~]{0,8}qz$/), // no word such as "no"
+  // The suffix rules out meaningful words such as "no".
+  fc.stringMatching(/^[!-"$-:<-[\]-~][ -"$-:<-[\]-~]{0,8}qz$/),
 )
 
 test('no line of a supervisord.conf can be dropped: it changes the settings, or it is named', () => {

@@ -1,4 +1,7 @@
-/** The lines and values of a supervisord.conf, as Python's `configparser` and `shlex` read them. */
+/**
+ * Parses the lines and values of a `supervisord.conf` in the same way as Python's `configparser` and
+ * `shlex`.
+ */
 import { type FileLine, Refusal } from './account.ts'
 import type { SourceFile } from '../imported.ts'
 import { checkVariable, VARIABLE_NAME, type Variables } from './service-settings.ts'
@@ -30,7 +33,8 @@ export function iniLinesOf({ path, text }: SourceFile): FileLine[] {
 
 /**
  * Expands placeholders such as `%(process_num)02d`.
- * @throws Refusal, which lists all unknown placeholders
+ * @throws Refusal if the text has a stray `%` or unknown placeholders. The message lists all unknown
+ *   placeholders.
  */
 export function withExpansions(
   text: string,
@@ -54,7 +58,11 @@ export function withExpansions(
 
 const WORD = /(?:\\[^]|"(?:\\[^]|[^"\\])*"|'[^']*'|[^ \t\r\n"'\\])+/g
 
-/** Splits a command. No shell runs it, so `$`, `&&` and `>` are plain text. @throws Refusal */
+/**
+ * Splits a command into words. supervisord doesn't use a shell, so `$`, `&&` and `>` have no special
+ * meaning.
+ * @throws Refusal if the command is empty or has an unclosed quote
+ */
 export function wordsOfCommand(command: string): string[] {
   const words = command.match(WORD) ?? []
   if (command.replace(WORD, '').trim() !== '' || words.length === 0)
@@ -70,7 +78,10 @@ export function wordsOfCommand(command: string): string[] {
   )
 }
 
-/** Reads `A=1,B="a text"`. Backslashes are plain text. @throws Refusal */
+/**
+ * Parses environment variables in the form `A=1,B="some text"`. Backslashes have no special meaning.
+ * @throws Refusal if the list is malformed or has an unsupported value
+ */
 export function variablesIn(text: string): Variables {
   const variables = new Map<string, string>()
   const pair = /\s*(\w+)\s*=\s*("[^"]*"|'[^']*'|[\w/.+():-][\w/.+():'"-]*)\s*(?:,|$)/gy
@@ -84,14 +95,20 @@ export function variablesIn(text: string): Variables {
   return Object.fromEntries(variables)
 }
 
-/** @throws Refusal */
+/**
+ * Parses a boolean value such as `true`, `no`, `on` or `0`.
+ * @throws Refusal for any other value
+ */
 export function isOn(value: string): boolean {
   if (/^(yes|true|on|1)$/i.test(value)) return true
   if (/^(no|false|off|0)$/i.test(value)) return false
   throw new Refusal('Use true or false')
 }
 
-/** @throws Refusal */
+/**
+ * Parses a whole number from `min` to `max`, inclusive.
+ * @throws Refusal for any other value
+ */
 export function numberIn(value: string, min: number, max: number): number {
   const number = /^\s*\d+\s*$/.test(value) ? Number(value) : Number.NaN
   if (number >= min && number <= max) return number

@@ -1,4 +1,4 @@
-/** The programs of a supervisord.conf as services of Muster. */
+/** Converts the programs in a `supervisord.conf` to Muster services. */
 import { dirname, resolve } from 'node:path'
 import { shell } from '../../../base/tools/index.ts'
 import { LineAccount, type LeftOut, type FileLine, Refusal, row } from './account.ts'
@@ -33,7 +33,7 @@ const UMASK = row(
   "The program inherits the agent's umask. To set a different one, start its `command` with: umask MASK && exec",
 )
 
-/** The keys that Muster knows, but does not carry over, by the kind of their section. */
+/** The keys that Muster recognizes but doesn't convert, grouped by the type of section. */
 const LEFT_OUT: Readonly<Record<string, readonly LeftOut[]>> = {
   program: [
     UMASK,
@@ -80,8 +80,8 @@ const LEFT_OUT: Readonly<Record<string, readonly LeftOut[]>> = {
 }
 
 /**
- * Matches the lines that can be dropped silently. They concern only supervisord itself or its log files,
- * or ask for what Muster does anyway.
+ * Matches the lines that can be dropped without telling the operator. These lines only affect
+ * supervisord itself or its log files, or they request behavior that Muster has anyway.
  */
 const SAME = new RegExp(
   `^(${[
@@ -98,9 +98,12 @@ const SAME = new RegExp(
 interface Reading {
   readonly account: LineAccount
   readonly host: ImportHost
-  /** The user who has probably started supervisord. Undefined for root. */
+  /** Returns the user who probably started supervisord, or undefined for root. */
   readonly starter: () => string | undefined
-  /** Takes all lines with this key. @returns the last one, which counts */
+  /**
+   * Marks all lines with this key in the section as handled, and returns the last line, which is the
+   * one that takes effect.
+   */
   readonly last: (section: string, key: string) => FileLine | undefined
 }
 
@@ -111,7 +114,10 @@ interface Inherited {
   readonly env: Variables
 }
 
-/** Takes over the programs of supervisord, also those in the files of `[include]`. */
+/**
+ * Converts supervisord's programs to services, including the programs in the files that `[include]`
+ * lists.
+ */
 export function importSupervisord(file: SourceFile, host: ImportHost): Imported {
   const own = new LineAccount(iniLinesOf(file))
   const included = own.take(({ section, key }) => section === 'include' && key === 'files').at(-1)
@@ -197,10 +203,10 @@ function expand(
 }
 
 /**
- * Returns the values for `%(ENV_NAME)s` in a line. supervisord inherits these variables from the user
- * who starts it, so Muster cannot know them. Muster uses the usual values, and asks the operator to
- * accept them.
- * @param given the variables that the file sets
+ * Returns the values for the `%(ENV_NAME)s` placeholders in a line. supervisord inherits these
+ * environment variables from the user who starts it, so Muster can't know them. Unless the file sets a
+ * variable, Muster assumes its usual value and asks the operator to accept that guess.
+ * @param given the environment variables that the file sets
  */
 function environmentFor(
   { account, host, starter }: Reading,
@@ -249,7 +255,10 @@ function groupsOf(account: LineAccount): Map<string, string> {
   )
 }
 
-/** Returns a service for each process of a program. @param first the first line of its section */
+/**
+ * Converts a program to services, one for each of its processes.
+ * @param first the first line of the program's section
+ */
 function processesOf(
   reading: Reading,
   first: FileLine,
@@ -305,7 +314,7 @@ function processesOf(
   const stop = {
     signal: read(last('stopsignal'), value => stopSignalOf(value.toUpperCase())),
     to: read(last('stopasgroup'), isOn) === true ? 'all' : undefined,
-    timeout: timeout === undefined ? undefined : `${timeout}s`, // both have the default 10 s
+    timeout: timeout === undefined ? undefined : `${timeout}s`, // supervisord and Muster both default to 10 s
   }
   const restart = restartOf(account, first, last, read)
   const ports = new Set<number>()
@@ -314,7 +323,8 @@ function processesOf(
     const own = read(environment, variablesIn, numbers) ?? {}
     const env = { ...inherited.env, ...own }
     const words = read(command, wordsOfCommand, numbers, env) ?? []
-    // Several processes can share one port. Only the first one is checked there.
+    // If several processes share a port, only the first process gets the `port` setting and is checked
+    // on that port.
     const guessed = command && guessPort(account, command, words, env)
     const listener =
       numprocs > 1 && guessed !== undefined && ports.has(guessed.port) ? undefined : guessed
@@ -330,7 +340,7 @@ function processesOf(
       cwd: read(directory, absolute, numbers, env) ?? inherited.cwd ?? '/',
       user,
       no_new_privileges: user === undefined ? undefined : false,
-      ignore_sigpipe: true, // Python ignores it, and the children of supervisord inherit that
+      ignore_sigpipe: true, // Python ignores SIGPIPE, and supervisord's child processes inherit that
       env: withoutPort(env, listener?.port),
       ...listener,
       restart,
@@ -379,7 +389,7 @@ function restartOf(
   return {
     success,
     stop_on: always === true ? undefined : expected,
-    // supervisord waits 1 s, 2 s, 3 s … before it tries again.
+    // `min` is 1 s because supervisord waits 1 s, 2 s, 3 s and so on between retries.
     ...(retries !== undefined && { min: '1s', stable: `${seconds}s`, quarantine_after: retries + 1 }),
   }
 }

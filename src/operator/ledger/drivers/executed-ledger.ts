@@ -2,23 +2,24 @@ import { randomUUID } from 'node:crypto'
 import { closeSync, fstatSync, openSync, readFileSync, writeSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 
-/** The path at which a server shows its ledger. */
+/** The URL path at which a server exposes its ledger. */
 export const LEDGER_PATH = '/.muster/ledger'
 
 export interface LedgerOptions {
   /**
-   * Writes the id of each executed request to this file at once, so that a killed server loses
-   * none. Several servers can share the file. Default: the ids are only in memory.
+   * The file to which the ID of each executed request is written immediately, so that no IDs are lost
+   * if the server is killed. Several servers can share the file. By default, the IDs are only kept in
+   * memory.
    */
   readonly file?: string
   /**
-   * Returns the id of a request. If it returns undefined, the request is not recorded.
-   * Default: the header `x-ledger-id`, or the query parameter `id`.
+   * Returns the ID of a request, or undefined if the request shouldn't be recorded. By default, the ID
+   * comes from the `x-ledger-id` header or the `id` query parameter.
    */
   readonly idOf?: (request: IncomingMessage) => string | undefined
   /**
-   * True: the middleware answers `GET /.muster/ledger`, so anybody can read the ids. Default
-   * true.
+   * Whether the middleware responds to `GET /.muster/ledger`, which lets anyone read the IDs. Defaults
+   * to true.
    */
   readonly answers?: boolean
 }
@@ -35,11 +36,13 @@ export interface ExecutedLedger {
     next: (failure?: unknown) => void,
   ) => void
   /**
-   * For servers without middleware: call this after executing a request, before answering it.
+   * Records an ID on a server that doesn't use the middleware. Call this after executing the request
+   * and before sending the response.
    */
   record(id: string): void
   /**
-   * Returns all recorded ids, one on each line. The last line of a full ledger is `# full`.
+   * Returns all recorded IDs, one per line. If the ledger has reached its size limit, the last line is
+   * `# full`.
    */
   text(): string
   close(): void
@@ -55,7 +58,10 @@ const BYTES_MAX = 64 * 1024 * 1024
 const FULL = '# full\n'
 const SAFE_METHODS: ReadonlySet<string> = new Set(['GET', 'HEAD', 'OPTIONS', 'TRACE'])
 
-/** Opens a ledger. @throws the system's error if the file cannot be opened */
+/**
+ * Opens a ledger, which is kept in memory unless `options.file` is set.
+ * @throws the system error if the file can't be opened
+ */
 export function openLedger(options: LedgerOptions = {}): ExecutedLedger {
   const { idOf = defaultId, answers = true } = options
   const store = options.file === undefined ? memoryStore() : fileStore(options.file)
@@ -88,7 +94,7 @@ export function openLedger(options: LedgerOptions = {}): ExecutedLedger {
 
 interface Store {
   readonly identity: string
-  /** Size in bytes of the ids that the file already has. */
+  /** The size of the IDs that were already in the file when it was opened, in bytes. */
   readonly initialSize: number
   readonly append: (line: string) => void
   readonly text: () => string
@@ -131,7 +137,10 @@ function queryOf(target: string): string {
   return start < 0 ? '' : beforeHash.slice(start + 1)
 }
 
-/** Returns the path of a request. Express shortens `url`, but not `originalUrl`. */
+/**
+ * Returns the path of a request. Prefers `originalUrl`, because Express strips the mount path from
+ * `url`.
+ */
 function pathOf(request: IncomingMessage & { originalUrl?: string }): string {
   return (request.originalUrl ?? request.url ?? '/').split('?')[0] as string
 }

@@ -1,10 +1,13 @@
-/** Says how a server fails HAProxy's checks, or the agent's own probe. */
+/** Describes how a server fails HAProxy's health checks or the agent's probe. */
 import { ifKnown, quoteLine, say } from '../../../../base/tools/index.ts'
 import { type Case, type CaseWith, hasPart } from '../cases.ts'
 
 type ServerCase = CaseWith<'server'>
 
-/** The text for each way in which a check can fail. Each text completes a sentence about the server. */
+/**
+ * The message for each way in which a check can fail. Each message completes a sentence about the
+ * server.
+ */
 const FAILURES = {
   status: about =>
     say`${request(about)} answered ${response(about)}${howOften(about)}${ifKnown`; last body ${quoteLine(about.server.probe?.body)}`}`,
@@ -28,7 +31,8 @@ const FAILURES = {
 type CheckFailure = keyof typeof FAILURES
 
 /**
- * Maps HAProxy's `check_status` to the kind of failure. Any other failed status is of the kind `response`.
+ * Maps HAProxy's `check_status` to the kind of failure. Any other failure status is treated as
+ * `response`.
  */
 const BY_CHECK_STATUS: ReadonlyMap<string, CheckFailure> = new Map([
   ['L4CON', 'refused'],
@@ -53,10 +57,13 @@ const PLAIN_WORDS: ReadonlyMap<string, string> = new Map([
   ['Layer7 invalid response', 'the response is not what the check expects'],
   ['Layer7 wrong status', 'the response has the wrong status'],
 ])
-/** Values of `check_status` for a check that has passed, or that has no result yet. */
+/** Matches the values of `check_status` for a check that passed or has no result yet. */
 const NOT_FAILED = /^$|^UNK$|^INI$|OKC?$/
 
-/** Returns why HAProxy's checks fail, or else why the agent's own probe failed. */
+/**
+ * Returns the way in which HAProxy's health check fails. If that check isn't failing, returns the way
+ * in which the agent's probe failed, or undefined if neither is failing.
+ */
 export function checkFailureOf({ server, facts }: ServerCase): CheckFailure | undefined {
   const { check, probe } = server
   if (check !== undefined && !NOT_FAILED.test(check.status)) {
@@ -64,9 +71,9 @@ export function checkFailureOf({ server, facts }: ServerCase): CheckFailure | un
     const pool = facts.pools.find(
       ({ name, balancer }) => name === server.pool && balancer === server.balancer,
     )
-    // If the check expects a certain response, a wrong response also ends in a timeout.
+    // If the check expects a specific response, HAProxy also reports a wrong response as a timeout.
     if (code === 'timeout' && pool?.expects !== undefined) return 'response'
-    // `L4CON` is a refused connection, or another error such as "no route to host".
+    // `L4CON` can mean a refused connection, but also another error such as "no route to host".
     const hasOtherError = check.words !== '' && !/refused/i.test(check.words)
     return code === 'refused' && hasOtherError ? 'unreachable' : code
   }
@@ -76,7 +83,7 @@ export function checkFailureOf({ server, facts }: ServerCase): CheckFailure | un
   return probe.failure === 'late' ? 'timeout' : 'response'
 }
 
-/** Says how the server's check fails. Undefined if it does not fail. */
+/** Describes how the server's check fails. Returns undefined if the check isn't failing. */
 export function checkFailureText(about: Case): string | undefined {
   if (!hasPart(about, 'server')) return undefined
   const failure = checkFailureOf(about)
@@ -97,8 +104,8 @@ function haproxyWords({ server }: ServerCase): string {
 }
 
 /**
- * Returns a hint to listen on 0.0.0.0 if the service answers probes from its own host, but refuses the
- * balancer's probe. Otherwise returns an empty string.
+ * Returns a hint to listen on 0.0.0.0 if the service responds to probes from its own host but refuses
+ * the load balancer's probe. Otherwise returns an empty string.
  */
 function loopbackHint({ server, service }: ServerCase): string {
   const answersAtHome = service?.probe !== undefined && service.probe.problem === undefined

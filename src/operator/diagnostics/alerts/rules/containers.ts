@@ -1,4 +1,4 @@
-/** Alerts about containers with labels. */
+/** Alerts about containers that have routing labels. */
 import {
   type AlertType,
   type AlertTypes,
@@ -19,7 +19,10 @@ export type ContainerAlert = ContainerCase & {
   readonly code: 'container-out' | 'admission-refused' | 'container-unknown'
 }
 
-/** Somebody must repair a container with one of these reasons, even if another replica serves. */
+/**
+ * The reasons that mean that a container needs to be repaired, even if another replica is serving its
+ * requests.
+ */
 const BROKEN: readonly string[] = [
   'container-no-address',
   'container-unhealthy',
@@ -78,7 +81,7 @@ export function containerRule(about: ContainerCase): ContainerAlert | undefined 
   return isUnknown && hasAskedBalancers ? { ...about, code: 'container-unknown' } : undefined
 }
 
-/** Says whether a container is ready, or why it gets no requests. */
+/** Describes the container's state: either that it is ready, or why it gets no requests. */
 export function containerState(about: ContainerCase): string {
   const { reason } = about.labeled
   return reason === undefined

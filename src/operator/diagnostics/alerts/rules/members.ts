@@ -144,7 +144,7 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
       const known = [...new Set(about.facts.pools.map(({ name }) => name))]
       return say`${about.member.name} gets no requests for pool ${about.pool}, because ${balancerOf(about)} does not have that pool${ifKnown`; its pools are ${known}`}`
     },
-    // A host does not know whether `muster deploy` needs `--file`, so this names no command.
+    // Don't suggest a command, because a host can't know whether `muster deploy` needs `--file`.
     next: ({ facts, pool }) =>
       facts.cluster.applications.includes(applicationOf(pool))
         ? say`Deploy ${applicationOf(pool)} again with that load balancer listed in its muster.yaml, so that the load balancer gets its routes and certificates`
@@ -152,13 +152,19 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
   },
 }
 
-/** Finds out whether a member has failed. That explains all else that is wrong with its servers. */
+/**
+ * Returns an alert if the member has failed. Such a failure explains every other problem with the
+ * member's servers.
+ */
 export function failureRule(about: MemberCase): MemberAlert | undefined {
   if (about.member.status !== 'failed') return undefined
   return { ...about, code: isServing(about) ? 'agent-silent' : 'host-failed' }
 }
 
-/** Finds out why a member's server is not in a pool. */
+/**
+ * Returns an alert that explains why a member's server is not in a pool, or undefined if no reason is
+ * found.
+ */
 export function tagsRule(about: MemberCase): MemberAlert | undefined {
   const { member, server } = about
   if (member.isUnstable) return { ...about, code: 'member-flaps' }
@@ -168,21 +174,24 @@ export function tagsRule(about: MemberCase): MemberAlert | undefined {
   return isWithdrawn(about) ? { ...about, code: 'withdrawn' } : undefined
 }
 
-/** Finds the faults of an agent whose server may well be in traffic. */
+/**
+ * Returns an alert if the member's agent is flapping or not responding. Its server may still be in
+ * rotation.
+ */
 export function agentRule(about: MemberCase): MemberAlert | undefined {
   if (recentFailures(about) >= FLAPS_MIN) return { ...about, code: 'member-flaps' }
   return about.facts.silent.includes(about.member.name) ? { ...about, code: 'agent-silent' } : undefined
 }
 
 /**
- * Finds the pools that an alive member announces, but no balancer has. A deploy adds and removes pools, so
- * the pools of its application do not count meanwhile.
+ * Returns an alert for each pool that a live member announces but no load balancer has. An
+ * application's pools are skipped while it is being deployed, because a deploy adds and removes pools.
  */
 export function routeRule(about: MemberCase): MemberAlert[] {
   const { facts, member, service } = about
   if (member.status !== 'alive' || (facts.balancer === undefined && facts.pools.length === 0)) return []
   return member.endpoints
-    .filter(({ isLabeled, state }) => !isLabeled && state !== 'draining') // containers have alerts of their own
+    .filter(({ isLabeled, state }) => !isLabeled && state !== 'draining') // Containers have separate alerts.
     .filter(({ pool }) => !poolNamesIn(facts.pools).has(pool))
     .filter(({ pool }) => !hasLease(member, applicationOf(pool)))
     .filter(({ pool }) => !facts.isAboutService || service?.pool === pool)
@@ -191,7 +200,7 @@ export function routeRule(about: MemberCase): MemberAlert[] {
 
 const poolNamesIn = memoize((pools: Case['facts']['pools']) => new Set(pools.map(({ name }) => name)))
 
-/** Returns the pool's application, if no alive balancer has it. */
+/** Returns the name of the pool's application if no live load balancer has that application. */
 function unroutedApplication({ facts, pool }: MemberAlert & { code: 'no-route' }): string | undefined {
   const { applications, routedApplications } = facts.cluster
   return applications.find(name => name === applicationOf(pool) && !routedApplications.includes(name))
@@ -207,7 +216,7 @@ function lacksBalancer({ facts, member, service }: MemberCase): boolean {
   return hasPool && !hasBalancer && facts.cluster.hasTraefik !== true
 }
 
-/** True if an alive member announces nothing, because its service is not ready. */
+/** Returns true if a live member announces no endpoints because its service is not ready. */
 function isWithdrawn(about: MemberCase): boolean {
   const { member, service } = about
   if (service !== undefined || member.status !== 'alive' || isBetweenReplicas(about)) return false
@@ -215,15 +224,15 @@ function isWithdrawn(about: MemberCase): boolean {
 }
 
 /**
- * True if the member hosts a service with `scale`, and serves only the pools of such services. Replicas
- * come and go, so it is normal that this member runs none at the moment.
+ * Returns true if the member hosts a service with a `scale` setting, and serves only the pools of such
+ * services. Replicas come and go, so it is normal for such a member to run none at times.
  */
 export function isBetweenReplicas(c: Case): boolean {
   const shared = sharedBy(c).map(({ pool }) => pool)
   return shared.length > 0 && poolsOf(c).every(pool => shared.includes(pool))
 }
 
-/** Says how many replicas and servers are left without a failed member. */
+/** Describes how many replicas and servers remain after a member has failed. */
 function replacement(about: MemberCase): string {
   const { facts, member } = about
   const scaled = sharedBy(about).filter(({ desired }) => desired > 0)

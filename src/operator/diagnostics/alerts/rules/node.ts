@@ -1,4 +1,4 @@
-/** Alerts about this node, its HAProxy, and its place in the cluster. */
+/** Alerts about this node, its HAProxy, and its connection to the cluster. */
 import {
   age,
   type AlertTypes,
@@ -89,7 +89,7 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
   'balancers-down': {
     topic: 'host',
     severity: 'critical',
-    subject: () => 'balancers', // all hosts have the same alert
+    subject: () => 'balancers', // Use a fixed subject, so that the alert is identical on all hosts.
     summary: 'No load balancer is reachable',
     description: ({ balancers, node }) =>
       say`${node} cannot reach any load balancer, so all sites may be down. Last known load balancers: ${balancers}`,
@@ -109,7 +109,7 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
   },
   'vip-no-standby': {
     topic: 'host',
-    severity: 'info', // a balancer leaves on purpose
+    severity: 'info', // Only informational, because a load balancer leaves the cluster on purpose.
     summary: ({ ips }) => say`${ips} has no standby`,
     description: ({ ips, left, node }) =>
       say`${ips} has no standby, because ${left} left the cluster. If ${node} fails now, no load balancer can take over the virtual IP`,
@@ -124,7 +124,10 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
   },
 }
 
-/** A drained host may stay off, and so may one without applications. */
+/**
+ * Yields an alert for each host that is overloaded, or that shut down and didn't come back. A host that
+ * is drained or has no applications is allowed to stay off.
+ */
 function* conditionAlerts({ cluster: { conditions = [] }, drains }: Facts): Generator<NodeAlert> {
   for (const host of conditions) {
     const { name, condition, status, applications } = host
@@ -150,7 +153,7 @@ export function nodeRule(facts: Facts): NodeAlert[] {
     const evidence = say`${hasOtherKey ? 'a different cluster key' : 'a network partition'}: ${count(cluster.failedTogether, 'member')} failed together (${cluster.failed})`
     alerts.push({ code: 'partitioned', evidence })
   }
-  // A response with a wrong cluster key is a response, too.
+  // A host with a different cluster key did respond, so don't claim that nobody responded.
   if (cluster.isAlone && !hasOtherKey) alerts.push({ code: 'alone' })
   const balancers = facts.members.filter(({ tags }) => isBalancer(tags))
   if (balancer === undefined && balancers.length > 0 && cluster.balancers.length === 0)
@@ -168,15 +171,15 @@ export function nodeRule(facts: Facts): NodeAlert[] {
   return alerts
 }
 
-/** True if this node is a balancer, and its HAProxy neither works nor starts. */
+/** Returns true if this node is a load balancer and its HAProxy is neither ready nor starting. */
 export function isHaproxyDown({ balancer }: Facts): boolean {
   return balancer !== undefined && balancer.haproxy !== 'ready' && balancer.haproxy !== 'starting'
 }
 
 /**
- * True if this node is probably cut off by the network: at least two members failed together, and no
- * other member is alive. False if a remote host refuses a connection, because that proves that the
- * network works.
+ * Returns true if this node is probably isolated by a network partition: at least two members failed
+ * together, and no other member is alive. Returns false if a remote host refuses a connection, because
+ * that proves that the network works.
  */
 export function isPartition(facts: Facts): boolean {
   const { failedTogether, alive } = facts.cluster
@@ -184,7 +187,7 @@ export function isPartition(facts: Facts): boolean {
   return !checksOfOtherHosts(facts).includes('refused')
 }
 
-/** True if this balancer has servers on other hosts, and can connect to none of them. */
+/** Returns true if this load balancer has servers on other hosts and can't connect to any of them. */
 export function reachesNoServer(facts: Facts): boolean {
   const checks = checksOfOtherHosts(facts)
   return checks.length > 0 && checks.every(code => code === 'unreachable')

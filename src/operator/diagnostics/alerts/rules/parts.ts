@@ -1,21 +1,26 @@
-/** Text fragments that the alerts of this module share. */
+/** Message fragments that are shared by the alerts in this module. */
 import { age, ifKnown, type NextStep, say, shell } from '../../../../base/tools/index.ts'
 import type { Detection } from '../../../../balancer/pool/index.ts'
 import { type Case, hostOf, type Named, poolsOf, poolText, titleOf } from '../cases.ts'
 import type { Facts } from '../facts.ts'
 import { toSentence } from '../to-sentence.ts'
 
-/** The `subject` of an alert about a `Case`. */
+/** Returns the `subject` for an alert about a `Case`, which is the case's name. */
 export function nameIn({ name }: Named): string {
   return name
 }
 
-/** Adds the command that shows all about a subject to some advice. */
+/**
+ * Builds a next step from `advice` and the `muster why` command that shows the details of the subject.
+ */
 export function withWhy(advice: string, { name, facts }: Named): NextStep {
   return [`${advice}. For details`, shell`muster why ${titleOf(facts, name)}`]
 }
 
-/** Names a server for a summary. A host can serve many pools, so the name says which one is meant. */
+/**
+ * Formats a server's name for an alert summary. If there are several pools, the pool is included,
+ * because one host can serve more than one of them.
+ */
 export function serverText(about: Case): string {
   const { name, server, labeled, facts } = about
   if (labeled !== undefined) return say`${name} on ${labeled.container.host}`
@@ -23,22 +28,29 @@ export function serverText(about: Case): string {
   return say`${name}${ifKnown` in ${poolText(facts, pool)}`}`
 }
 
-/** Says what outlier detection does now. */
+/** Describes what outlier detection is currently doing about a server. */
 export function detectionSentence(detection: Detection, facts: Facts): string {
   return toSentence({ ...detection, pool: titleOf(facts, detection.pool) })
 }
 
-/** Returns the start of most sentences, such as `web-2 has been out of pool web for 42 s`. */
+/**
+ * Returns the server's name and rotation state, which is how most descriptions begin:
+ * `web-2 has been out of pool web for 42 s`.
+ */
 export function nameAndTraffic(about: Case): string {
   return say`${about.name}${ifKnown` on ${hostOf(about)}`}${ifKnown` ${trafficState(about)}`}`
 }
 
-/** Returns for example `takes traffic in pool web`. Undefined if that is not known. */
+/**
+ * Describes whether a server is in rotation, as in `is in rotation in pool web`. Returns undefined if
+ * that is not known.
+ */
 export function trafficState(about: Case): string | undefined {
   const { facts, server, service } = about
   if (server === undefined) {
     const [pool] = poolsOf(about)
-    // A running service may be in the pool on another balancer, so do not say that it is not.
+    // A running service may be in the pool on another load balancer, so don't claim that it is not in
+    // the pool.
     const mayServe = service?.state === 'ready' || service?.state === 'stopping'
     return pool === undefined || mayServe ? undefined : `is not in ${poolText(facts, pool)}`
   }
@@ -51,7 +63,10 @@ export function trafficState(about: Case): string | undefined {
   return `has been out of ${pool} for ${age(server.statusAgeMs)}`
 }
 
-/** Returns for example `3 m ago`. @param time in ISO 8601 */
+/**
+ * Formats how long ago `time` was, as in `3 m ago`.
+ * @param time an ISO 8601 timestamp
+ */
 export function ago({ facts }: Case, time: string | undefined): string | undefined {
   return ifKnown`${age(facts.nowMs - Date.parse(time ?? ''))} ago` || undefined
 }

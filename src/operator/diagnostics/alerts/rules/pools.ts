@@ -27,7 +27,7 @@ export const POOL_ALERTS: AlertTypes<PoolAlert> = {
   'pool-empty': {
     topic: 'pool',
     severity: 'critical',
-    forMs: 5_000, // requests wait meanwhile, and most restarts are shorter
+    forMs: 5_000, // Requests are held in the meantime, and most restarts finish sooner than this.
     subject: nameIn,
     summary: ({ facts, name }) => say`Pool ${titleOf(facts, name)} has no server`,
     description: about => {
@@ -64,7 +64,7 @@ function isInFirstDeploy({ facts, name }: Named): boolean {
   return facts.undeployed?.includes(applicationOf(name)) ?? false
 }
 
-/** Returns for example `pool web has 1 of 2 servers in traffic`. */
+/** Summarizes a pool, as in `pool web has 1 of 2 servers in rotation`. */
 export function poolSummary(about: Named & Pick<PoolCase, 'counts'>): string {
   const { name, counts } = about
   return say`${poolText(about.facts, name)} has ${counts.ready} of ${count(counts.servers, 'server')} in rotation${onOtherBalancer(about)}`

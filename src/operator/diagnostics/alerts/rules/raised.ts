@@ -1,4 +1,7 @@
-/** Joins the alerts that other modules raise. Each module owns their codes, fields and words. */
+/**
+ * Combines the alerts that other modules raise. Each module defines the codes, fields and messages of
+ * its own alerts.
+ */
 import { CERTIFICATE_ALERTS, type CertificateAlert } from '../../../../balancer/acme/sentences.ts'
 import { CLUSTER_ALERTS, type ClusterAlert } from '../../../../cluster/node/sentences.ts'
 import { DRAIN_ALERTS, type DrainAlert } from '../../../../balancer/drain/sentences.ts'

@@ -1,4 +1,4 @@
-/** Alerts about a service or pool with `scale`. */
+/** Alerts about a service or pool that has a `scale` setting. */
 import { type AlertTypes, count, groupBy, ifKnown, say, shell } from '../../../../base/tools/index.ts'
 import { applicationOf } from '../../../../cluster/tags/index.ts'
 import type { UnschedulableReason } from '../../../../cluster/tags/local-replicas.ts'
@@ -145,14 +145,17 @@ const UNSCHEDULABLE_NOTES: Readonly<Record<UnschedulableReason, string>> = {
   'hosts-missing': 'at twice its usual load while most hosts are missing',
 }
 
-/** Says in a few words why a host takes no more replicas. Empty if it does. */
+/** Returns a short note on why a host can't take more replicas, or an empty string if it can. */
 export function hostNote({ isDrained, isOutdated, unschedulable }: ReplicaHost): string {
   if (isDrained) return 'drained'
   if (isOutdated) return 'missed a deploy'
   return unschedulable === undefined ? '' : UNSCHEDULABLE_NOTES[unschedulable]
 }
 
-/** Returns for example `web-1 and web-2 (no memory for more), web-3 (lost)`. */
+/**
+ * Explains why no host can start a replica, as in `no more replicas can start on web-1 and web-2 (not
+ * enough memory), web-3 (lost)`.
+ */
 function whyNoCapacity({ replicas }: ReplicasCase): string {
   const { hosts, lostHosts } = replicas
   const groups = [

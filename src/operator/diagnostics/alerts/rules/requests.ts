@@ -1,4 +1,7 @@
-/** Alerts about the requests of this balancer. `traffic/traffic-watch.ts` has their conditions. */
+/**
+ * Alerts about the requests that this load balancer handles. Their conditions are in
+ * `traffic/traffic-watch.ts`.
+ */
 import {
   age,
   type AlertType,
@@ -19,7 +22,7 @@ import type { RequestAlert, RequestCause } from '../request-alert.ts'
 
 type Cause = RequestCause & { readonly facts: Facts }
 
-/** Says why requests have failed, and what helps. */
+/** The description and the next step for each cause of failed requests. */
 const CAUSES: Readonly<Record<RequestCause['code'], Pick<AlertType<Cause>, 'description' | 'next'>>> = {
   'request-crashes': {
     description: ({ requests, pool }) =>
@@ -71,7 +74,7 @@ const CAUSES: Readonly<Record<RequestCause['code'], Pick<AlertType<Cause>, 'desc
   },
 }
 
-/** These alerts stay after the requests have stopped failing, so they are no warnings. */
+/** These alerts remain after the requests have stopped failing, so their severity is only `info`. */
 const LASTING = { ...OF_POOL, severity: 'info' } as const
 const TIMED_OUT = {
   ...LASTING,
@@ -107,7 +110,7 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
     ...OF_POOL,
     code: 'overloaded',
     severity: 'warning',
-    forMs: 3_000, // each short peak makes a queue
+    forMs: 3_000, // Wait before firing, because every short traffic peak creates a queue.
     summary: ({ facts, pool }) => say`Pool ${titleOf(facts, pool)} is overloaded`,
     description: ({ facts, pool, queued }) =>
       say`all servers of ${poolText(facts, pool)} are at their connection limit, and the pool's queue holds ${count(queued, 'request')}`,
@@ -123,7 +126,8 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
   },
   'connections-full': {
     topic: 'server',
-    // One address cannot take the last connections.
+    // Critical only if all connections are in use, because a single client address can't take the last
+    // free connections.
     severity: ({ full }) => (full !== undefined && full.used >= full.max ? 'critical' : 'warning'),
     summary: ({ node, refused }) =>
       say`HAProxy on ${node} ${refused > 0 ? 'is refusing connections' : 'is close to its connection limit'}`,
@@ -142,7 +146,8 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
   },
   'client-limited': {
     topic: 'server',
-    // The application had stopped. Mere refusals harm nobody else, so a scanner cannot wake anybody.
+    // `blocked` is a warning because the application stopped responding. The other offenses are
+    // informational, so that a scanner whose requests are merely refused can't wake up an operator.
     severity: ({ offence }) => (offence === 'blocked' ? 'warning' : 'info'),
     summary: ({ node, address }) => say`HAProxy on ${node} is limiting the client ${address}`,
     description: ({ facts, pool, address, offence, others }) =>

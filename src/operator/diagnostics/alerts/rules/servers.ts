@@ -1,4 +1,6 @@
-/** Alerts about a server in a pool: its drains, its checks, its traffic, and its state in HAProxy. */
+/**
+ * Alerts about a server in a pool. They cover its drains, health checks, traffic and state in HAProxy.
+ */
 import {
   age,
   type AlertTypes,
@@ -187,7 +189,8 @@ function codeOf(about: ServerCase) {
   if (isOutByHand(about)) return 'changed-by-hand'
   if (detection?.detector === 'outlier' || why === 'ejected') return 'outlier'
   if (state === 'drain' && why === 'ejected-flapping') return 'flapping'
-  // While a pool's list of servers has not been read, another alert says so.
+  // Skip `unclaimed-unread`, because a separate alert reports that the pool's server list has not been
+  // read yet.
   if (why.startsWith('unclaimed') && why !== 'unclaimed-unread') return 'unclaimed'
   if (isLostByList(about) || (state === 'down' && checkFailureOf(about))) return 'check-fails'
   if (isEntering(about)) return 'entering'
@@ -197,7 +200,10 @@ function codeOf(about: ServerCase) {
   return drift !== undefined && drift.agoMs <= RECENT_MS ? 'changed-by-hand' : undefined
 }
 
-/** True if the server is out of traffic on purpose: it is new in its list, a backup, or disabled. */
+/**
+ * Returns true if the server is out of rotation on purpose, because it is new in its server list, a
+ * backup server, or disabled.
+ */
 export function standsBy({ server }: ServerCase): boolean {
   return ['list-new', 'backup', 'disabled'].includes(server.why ?? '')
 }
@@ -206,12 +212,15 @@ function isLostByList({ server }: ServerCase): boolean {
   return server.why === 'list-lost-down' || server.why === 'list-unknown-down'
 }
 
-/** True if HAProxy has the server, and it is not in maintenance. */
+/** Returns true if the server exists in HAProxy and is not in maintenance mode. */
 function isPlaced({ server }: ServerCase): boolean {
   return server.status !== undefined && haproxyState(server) !== 'maint'
 }
 
-/** True if the server is on its way into traffic. The host of a new replica watches that by itself. */
+/**
+ * Returns true if the server is about to enter rotation. A replica that is still starting doesn't
+ * count, because its own host monitors the start.
+ */
 function isEntering(about: ServerCase): boolean {
   const { server, member } = about
   if (server.state !== 'entering' && server.state !== 'down') return false
@@ -232,10 +241,11 @@ function enteringText(about: ServerCase): string {
     : say`${name} has not been added to ${poolText(facts, server.pool)} in HAProxy yet: ${facts.balancer?.problem?.message || server.reason}`
 }
 
-/** True if somebody took the server out of traffic by hand, and Muster has not restored it. */
+/** Returns true if someone manually took the server out of rotation, and Muster has not restored it. */
 function isOutByHand({ server }: ServerCase): boolean {
   if (server.state === 'ready' && server.weight > 0 && server.haproxyWeight === 0) return true
-  // A new server is in maintenance or drained for a moment, until Muster's next command switches it on.
+  // Ignore new servers, which are briefly in maintenance mode or drained until Muster's next command
+  // enables them.
   if (server.state === 'maint' || server.state === 'entering' || server.drift === undefined)
     return false
   const inHaproxy = haproxyState(server)
@@ -252,8 +262,9 @@ function byHandText(about: ServerCase): string {
 }
 
 /**
- * True if a server in traffic often fails requests, and more often than the rest of its pool. The share
- * comes from recent requests, because the total counters also include old errors.
+ * Returns true if a server in rotation fails many requests, and fails more often than the rest of its
+ * pool. The failure rate is computed from recent requests, because the total counters also include old
+ * errors.
  */
 function hasErrors(c: Case): boolean {
   const { errors5xx = 0, connectErrors = 0 } = c.server?.traffic ?? {}
@@ -263,8 +274,8 @@ function hasErrors(c: Case): boolean {
 }
 
 /**
- * True if the server fails more often than the other servers of its pool.
- * If all servers fail equally often, the application is to blame, not this server.
+ * Returns true if the server fails more often than the other servers in its pool. If all servers fail
+ * equally often, the problem is in the application rather than in this server.
  */
 function isWorseThanOthers({ server, facts }: Case): boolean {
   const { requests = 0, failed = 0 } = server?.recent ?? {}
@@ -275,7 +286,10 @@ function isWorseThanOthers({ server, facts }: Case): boolean {
   return failsMoreOften({ bad: failed, good: requests - failed, peersBad, peersGood })
 }
 
-/** Adds up each pool's recent requests, once. Otherwise 5,000 failing servers would need 25 million steps. */
+/**
+ * Adds up the recent requests of each pool. The result is memoized, because 5,000 failing servers would
+ * otherwise take 25 million steps.
+ */
 const recentOfPools = memoize((facts: Facts) => {
   const serving = facts.servers.filter(({ state }) => state === 'ready')
   const sums = [...groupBy(serving, ({ balancer, pool }) => `${balancer} ${pool}`)].map(
@@ -299,8 +313,8 @@ function outlierWords({ detection }: ServerCase): string {
 }
 
 /**
- * Explains why a server is an outlier. On the server's balancer, it uses the details of the detection.
- * Other nodes lack these details, so they use `server.reason`.
+ * Explains why a server is an outlier. The server's load balancer uses the details of the detection.
+ * Other nodes don't have these details, so they use `server.reason`.
  */
 function outlierText(about: ServerCase): string {
   const { detection, server, service } = about

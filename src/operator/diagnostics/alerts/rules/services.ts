@@ -36,9 +36,12 @@ export type ServiceAlert =
     })
   | (EnvironmentDifference & { readonly code: 'env-differs' })
 
-/** From this many restarts, a service keeps crashing. */
+/** After this many restarts, a service is reported as crashing repeatedly. */
 const CRASHES_MIN = 2
-/** One crash is a warning until the service has been ready for this long. It may crash again at once. */
+/**
+ * A single crash remains a warning until the service has been ready for this long, because it could
+ * crash again right away.
+ */
 const SETTLE_MS = 5_000
 const CALM_MS_MIN = 30_000
 
@@ -86,7 +89,8 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
     summary: about => onItsHost(about, 'is not ready'),
     description: about => {
       const { probe, stateAgeMs } = about.service
-      // Without a problem, the response has come after the service's reason, and does not explain it.
+      // Quote the body only if the probe failed. A successful response arrived after the service's
+      // reason was recorded, so it doesn't explain that reason.
       const body = probe?.problem ? ifKnown`, body ${quoteLine(probe.body)}` : ''
       return say`${theService(about)} has been running for ${age(stateAgeMs)}, but is not ready${ifKnown`: ${whyNotReady(about)}`}${body}${lastOutput(about)}`
     },
@@ -121,7 +125,9 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
   },
   'env-differs': {
     topic: 'service',
-    severity: 'info', // some variables are meant to differ, and Muster cannot know which
+    // Only informational, because some environment variables are meant to differ and Muster can't know
+    // which.
+    severity: 'info',
     subject: ({ name }) => name,
     summary: ({ name }) => say`${name} has environment variables that differ between hosts`,
     description: ({ name, variables, groups }) =>
@@ -141,7 +147,7 @@ export function serviceRule(about: ServiceCase): ServiceAlert | undefined {
 function codeOf(about: ServiceCase) {
   const { state, failure, failureCode, pool, isFrozen, stateAgeMs, ...service } = about.service
   if (state === 'quarantined') return 'exited'
-  // A job without a pool may end.
+  // A service without a pool is allowed to exit, as long as it didn't fail.
   if (state === 'exited') return (failureCode ?? pool) === undefined ? undefined : 'exited'
   if (state === 'stopped') return isStoppedByPlan(about) ? undefined : 'exited'
   if (isFrozen) return 'frozen'
@@ -159,20 +165,26 @@ function keepsCrashing(about: ServiceCase): boolean {
   return restarts >= CRASHES_MIN && (state !== 'ready' || stateAgeMs < calmMsOf(about))
 }
 
-/** Returns how long a service must be ready until its crashes count as over. That is longer if they came slowly. */
+/**
+ * Returns how long a service must stay ready before its crash loop is considered over. The longer the
+ * service ran before it crashed, the longer this period is.
+ */
 function calmMsOf({ service: { ranMs = RECENT_MS } }: ServiceCase): number {
   return Math.min(RECENT_MS, Math.max(CALM_MS_MIN, 3 * ranMs))
 }
 
 function hasRecovered(about: ServiceCase): boolean {
   const { state, failure, failureCode, stateAgeMs } = about.service
-  if (failureCode === 'out-of-memory') return false // the cause is still there
+  if (failureCode === 'out-of-memory') return false // Restarting doesn't remove the cause.
   return (
     state === 'ready' && !keepsCrashing(about) && (failure === undefined || stateAgeMs >= SETTLE_MS)
   )
 }
 
-/** A service is `stopped` before its start, and before a reboot while the host's servers still drain. */
+/**
+ * Returns true if the service is expected to be in the `stopped` state. That is the case before it
+ * starts, while the host drains its servers before a reboot, and for replicas of a scaled service.
+ */
 function isStoppedByPlan(about: ServiceCase): boolean {
   const { status, endpoints = [] } = about.member ?? {}
   const isHostDraining = status === 'leaving' || endpoints.some(({ state }) => state === 'draining')
@@ -180,8 +192,8 @@ function isStoppedByPlan(about: ServiceCase): boolean {
 }
 
 /**
- * True for a replica, or the successor of an instance, that is starting normally. A slow start of a
- * replica is a fault only while no other replica serves.
+ * Returns true if a replica, or an instance that replaces another instance, is starting normally. A
+ * replica that starts slowly is a fault only while no other replica is serving.
  */
 function isPlannedStart(about: Case): boolean {
   const replicas = replicasOfInstance(about)
@@ -191,7 +203,7 @@ function isPlannedStart(about: Case): boolean {
 
 function isOnWrongPort({ service }: Case): boolean {
   if (service?.state !== 'starting' || service.port === undefined) return false
-  // A process that listens on no port is still starting.
+  // A process that isn't listening on any port yet is still starting.
   return service.listens?.[0] !== undefined && !service.listens.includes(service.port)
 }
 
@@ -206,7 +218,10 @@ function crashWords(about: ServiceCase): string {
   return keepsCrashing(about) ? 'keeps crashing' : 'crashed'
 }
 
-/** Returns for example `web-2 is not in pool web: its service app`. */
+/**
+ * Returns the beginning of a description that names the server and its service, such as
+ * `web-2 is not in pool web: its service app`.
+ */
 export function theService(about: ServiceCase): string {
   return say`${nameAndTraffic(about)}: ${serviceName(about)}`
 }
@@ -220,8 +235,8 @@ function lastOutput({ service }: ServiceCase): string {
 }
 
 /**
- * Says that a service does not run. The setting `restart` is not always the cause: Muster also does not
- * restart a job that may have succeeded, but whose exit status is unknown.
+ * Describes a service that is not running. The message doesn't blame the `restart` setting, because
+ * Muster also doesn't restart a job whose exit status is unknown and that may have succeeded.
  */
 export function endedText(about: ServiceCase): string {
   const { name, state, pool, reason, restarts, stateAgeMs } = about.service
@@ -245,14 +260,16 @@ function restartText(about: ServiceCase): string {
 function whyNotReady({ service }: ServiceCase): string | undefined {
   const { request, problem, failure, code = 0 } = service.probe ?? {}
   if (problem === undefined) return service.reason
-  // If the request is to blame, the service's own reason names the setting.
+  // For a 4xx response the probe's request is probably wrong, so prefer the service's reason, which
+  // names the setting to fix.
   if (code >= 400 && code < 500 && service.reason !== undefined) return service.reason
   return failure === 'refused' ? problem : `${request} ${problem}`
 }
 
 /**
- * True if a signal has ended the service, and no line explains it. Older errors in its log would mislead.
- * The system's log has the usual senders: the kernel, systemd, earlyoom and sudo.
+ * Returns true if the service was killed by a signal and logged no error that explains it. Older errors
+ * in its log would be misleading in that case. The usual senders of such signals (the kernel, systemd,
+ * earlyoom and sudo) write to the system log instead.
  */
 function isKilledSilently({ service }: ServiceCase): boolean {
   return service.failureCode === 'killed' && service.errorLine === undefined

@@ -1,4 +1,4 @@
-/** Alerts about the sinks of `log.ship`. `why/sinks.ts` raises them for all hosts together. */
+/** Alerts about the log sinks in `log.ship`. `why/sinks.ts` raises them on behalf of all hosts. */
 import { age, count, type AlertTypes, ifKnown, say, size } from '../../../../base/tools/index.ts'
 
 /**

@@ -1,4 +1,4 @@
-/** The types of all alerts. docs/internals/extending.md says how to add one. */
+/** The table of all alert types. See `docs/internals/extending.md` for how to add one. */
 import { CONTAINER_ALERTS, type ContainerAlert } from './containers.ts'
 import { MEMBER_ALERTS, type MemberAlert } from './members.ts'
 import { NODE_ALERTS, type NodeAlert } from './node.ts'
@@ -10,7 +10,10 @@ import { SERVER_ALERTS, type ServerAlert } from './servers.ts'
 import { SERVICE_ALERTS, type ServiceAlert } from './services.ts'
 import type { RequestAlert } from '../request-alert.ts'
 
-/** A condition that holds now: a key of `ALERT_TYPES` in `code`, and the fields for its texts. */
+/**
+ * A condition that is currently true. Its `code` is a key of `ALERT_TYPES`, and its other fields are
+ * used in the alert's messages.
+ */
 export type Condition =
   | ModuleAlert
   | RequestAlert
