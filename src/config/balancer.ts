@@ -1,4 +1,6 @@
-/** The section `balancer`. It has the settings of HAProxy, and those of the shared addresses. */
+/**
+ * The schema of the `balancer` section, which combines the settings for HAProxy and for virtual IPs.
+ */
 import { settings } from '../base/tools/schema.ts'
 import { BALANCER_KEYS, completeBalancer } from '../balancer/haproxy/config/schema.ts'
 import { failover, sharedAddresses } from '../balancer/vip/schema.ts'

@@ -8,8 +8,8 @@ import { isRecord } from './settings.ts'
 const CHANGES_MAX = 256
 
 /**
- * Returns the changed settings in the order of the new file. Deleted settings come last. Secret
- * values are replaced.
+ * Lists the settings that changed, in the order of the new file and with deleted settings last. Secret
+ * values are masked.
  */
 export function settingChanges(oldSettings: object, next: AgentConfig): PlanReport['settings'] {
   const oldValues = leavesOf(withWrittenDurations(oldSettings, FileSchema))
@@ -22,7 +22,9 @@ export function settingChanges(oldSettings: object, next: AgentConfig): PlanRepo
     .map(change => ({ ...hideSetting(change), where: next.origin.whereIs(change.path) }))
 }
 
-/** Maps the path of each value to the value. A list is one value. */
+/**
+ * Flattens nested settings into a map from dotted paths to values. An array counts as a single value.
+ */
 export function leavesOf(settings: object, prefix = ''): Map<string, unknown> {
   const leaves = new Map<string, unknown>()
   for (const [key, value] of Object.entries(settings)) {

@@ -6,9 +6,10 @@ import type { Path, SettingsSource } from './text-file.ts'
 import { adviseOnKey } from './unknown-key.ts'
 
 /**
- * Checks a document, such as `muster.yaml`, against a schema.
- * @param ignoresConflicts if true, conflicts between settings are not reported, because another source
- * may resolve them
+ * Validates a document, such as `muster.yaml`, against a schema. The result has a `value` only if the
+ * document is valid.
+ * @param ignoresConflicts If true, conflicts between settings aren't reported, because another source
+ *   may resolve them.
  */
 export function checkAgainst<T extends z.ZodType>(
   schema: T,
@@ -22,7 +23,7 @@ export function checkAgainst<T extends z.ZodType>(
   return { problems: issues.flatMap(issue => problemsOf(issue, [], { ...source, schema })) }
 }
 
-/** True if the issue was made by `conflict` in base/tools/schema.ts. */
+/** Returns true if the issue was created by `conflict` in `base/tools/schema.ts`. */
 function isConflict(issue: Issue): boolean {
   return issue.code === 'custom' && issue.params?.['isConflict'] === true
 }
@@ -63,12 +64,18 @@ function messageFor(issue: Issue, path: Path, source: SettingsSource): Omit<Conf
   return messageWith(isSecret || isQuoted ? issue.message : `${issue.message}, not ${shortJson(value)}`)
 }
 
-/** True if the value itself has the wrong type, not a part of it. */
+/**
+ * Returns true if the issue is about the type of the value itself, rather than something nested inside
+ * it.
+ */
 function isWrongType(issue: Issue): boolean {
   return issue.path.length === 0 && (issue.code === 'invalid_type' || issue.code === 'invalid_value')
 }
 
-/** Keys that people try, although no similar key exists. A Procfile has `release`, and Compose `replicas`. */
+/**
+ * Maps keys that users are likely to try to Muster's names for them, where the spelling is too
+ * different for a suggestion. For example, `release` comes from Procfiles and `replicas` from Compose.
+ */
 const SYNONYMS = new Map([
   ['release', 'pre_deploy'],
   ['release_timeout', 'pre_deploy_timeout'],
@@ -86,7 +93,7 @@ function unknownKey(key: string, path: Path, source: SourceWithSchema): ConfigPr
   return { path: [...path, key].join('.'), message, ...place, details }
 }
 
-/** Reports an invalid name that the user has chosen, such as the name of a service. */
+/** Returns the problem for an invalid name that the user chose, such as a service name. */
 function invalidName(
   issue: z.core.$ZodIssueInvalidKey,
   path: Path,

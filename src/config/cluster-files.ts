@@ -11,8 +11,8 @@ const KEY_RULE =
 
 /**
  * Reads the keys that encrypt gossip.
- * @returns `keys`: the primary key first. It is undefined without encryption, or after a problem was
- * reported. `keyring`: the file in which the agent saves changed keys
+ * @returns `keys` lists the primary key first, and is undefined if gossip is unencrypted or a problem
+ *   was reported. `keyring` is the path of the file in which the agent saves key changes.
  */
 export function readKeys(
   { cluster: { encrypt, keyring }, state_dir }: Settings,
@@ -28,7 +28,8 @@ export function readKeys(
   if (keyring !== undefined) return { keyring, keys: readKeyring(keyring, world, report) }
   const key = readKey('cluster.encrypt', encrypt, report)
   if (key === undefined) return { keyring, keys: undefined }
-  // The file belongs to this `encrypt`. So another `encrypt` gets a new file, and no earlier key works.
+  // The keyring's file name is derived from the `encrypt` key, so that changing that setting starts a
+  // new keyring and invalidates all earlier keys.
   const id = createHash('sha256').update('muster keyring').update(key).digest('hex').slice(0, 16)
   const saved = `${state_dir}/keyring-${id}.json`
   return { keyring: saved, keys: world.exists(saved) ? readKeyring(saved, world, report) : [key] }
@@ -97,7 +98,10 @@ function readCopy(path: string, world: ConfigWorld): Uint8Array[] | undefined {
   }
 }
 
-/** @throws SyntaxError */
+/**
+ * Parses a keyring file, which is a JSON array of base64 keys.
+ * @throws SyntaxError if the array is missing or empty, or if a key is invalid.
+ */
 function parseKeyring(text: string): Uint8Array[] {
   const list = parseSecretJson(text)
   if (!Array.isArray(list) || list.length === 0)
@@ -117,7 +121,10 @@ function keyFrom(text: unknown): Uint8Array | undefined {
 
 const TagsSchema = z.record(z.string(), z.string())
 
-/** Reads the tags that were set at run time. */
+/**
+ * Reads the tags that were set at run time from the tags file. Returns no tags if the file is missing,
+ * or after reporting that it is invalid.
+ */
 export function readTagsFile(
   path: string,
   world: ConfigWorld,

@@ -7,7 +7,7 @@ import { type AgentConfig, type ConfigInput, loadConfig } from './load.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')
 
-/** For every key of `cluster` something other than its default. */
+/** A non-default value for each setting of `cluster`. */
 const SAMPLES: Readonly<Record<string, unknown>> = {
   bind: '10.0.0.1:7000',
   advertise: '10.0.0.2:7000',
@@ -84,7 +84,8 @@ test('the agent uses every setting of `cluster`', () => {
     )
     return texts.some(text => reading.test(text))
   }
-  expect(told.filter(key => !isRead(key))).toEqual(['retry_join', 'retry_max']) // `join` includes retry_join
+  // The values of `retry_join` are merged into `join`.
+  expect(told.filter(key => !isRead(key))).toEqual(['retry_join', 'retry_max'])
 })
 
 test('the agent reads the tags file at its start and refuses a file that is not a map of text', () => {

@@ -1,15 +1,12 @@
 import { setAt, type Setting, valueFromText } from './settings.ts'
 import { EMPTY_SOURCE, type SettingsSource } from './text-file.ts'
 
-/** The name of the service that runs the command after `--`. */
+/** The name of the service that runs the command given after `--` on the agent's command line. */
 export const COMMAND_SERVICE = 'web'
 
 type Variables = Readonly<Record<string, string | undefined>>
 
-/**
- * The environment variables that configure the service from the command after `--`. Maps each variable
- * to a setting of that service.
- */
+/** Maps environment variables to settings of the service that runs the command given after `--`. */
 const VARIABLES = new Map<string, Pick<Setting, 'path' | 'kind'>>([
   ['MUSTER_POOL', { path: 'pool', kind: 'text' }],
   ['MUSTER_PORT', { path: 'port', kind: 'number' }],
@@ -27,7 +24,10 @@ export function commandDefaults(command: readonly string[], { PORT }: Variables)
   return { services: { [COMMAND_SERVICE]: { pool: 'web', port } } }
 }
 
-/** Makes a service from the command after `--`, which is the `CMD` of a container's image. */
+/**
+ * Builds the settings for a service that runs the command given after `--`. In a container, that
+ * command is the image's `CMD`.
+ */
 export function commandSource(command: readonly string[], env: Variables): SettingsSource {
   if (command.length === 0) return EMPTY_SOURCE
   const service: Record<string, unknown> = { command: [...command] }

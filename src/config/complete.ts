@@ -13,7 +13,10 @@ import type { NodeSettings } from '../cluster/node/schema.ts'
 export type CompleteBalancerSettings = NonNullable<Settings['balancer']> & {
   /** The path of HAProxy's configuration file. */
   readonly config: string
-  /** The keys of each setting that the operator has written, so that those which the template ignores can be reported. */
+  /**
+   * The key path of each setting that the operator set explicitly. It is used to report settings that
+   * the HAProxy template ignores.
+   */
   readonly writtenSettings?: readonly (readonly string[])[]
 }
 
@@ -26,15 +29,19 @@ export type CompleteSettings = Omit<Settings, 'services' | 'balancer' | 'cluster
   }
 
 /**
- * The longest path of a unix socket. Linux allows 108 bytes, and HAProxy adds a suffix while it binds.
+ * The maximum length of a Unix socket's path. Linux allows 108 bytes, but HAProxy temporarily adds a
+ * suffix when it binds the socket.
  */
 const SOCKET_PATH_BYTES_MAX = 96
-/** The longest socket name in `run_dir`, such as `/haproxy-master.sock`, with some reserve. */
+/**
+ * The length of the longest socket name in `run_dir`, such as `/haproxy-master.sock`, plus a safety
+ * margin.
+ */
 const SOCKET_NAME_BYTES = 30
 
 /**
- * Adds names and addresses of this machine, and keys and tags from files. The result is valid
- * only if no problem was reported.
+ * Completes the settings with this host's name and addresses, and with the keys and tags that are
+ * stored in files. The result is only valid if no problem was reported.
  */
 export function completeSettings(
   settings: Settings,
@@ -51,7 +58,8 @@ export function completeSettings(
   checkPoolScales(settings, report)
   checkDashboardHost(settings, report)
   const { ip } = cluster.bind
-  // Containers are published on this address, processes are only probed there.
+  // A container's ports are published on this address. For a process, the address is only used for
+  // checks.
   const ipFor = ({ image }: { readonly image?: unknown }) =>
     isWildcard(ip) && image === undefined ? '127.0.0.1' : ip
   for (const handler of settings.event_handlers) checkHandler(handler, report)
@@ -116,7 +124,10 @@ function clusterOf(settings: Settings, world: ConfigWorld, report: ProblemReport
   }
 }
 
-/** Returns `bind`, with an address of `interface` instead of a wildcard such as 0.0.0.0. */
+/**
+ * Returns the address to bind gossip to. If `cluster.interface` is set, a wildcard such as 0.0.0.0 is
+ * replaced with one of that interface's addresses.
+ */
 function bindOf(
   { cluster: { bind, interface: name }, balancer }: Settings,
   world: ConfigWorld,
@@ -125,7 +136,7 @@ function bindOf(
   if (name === undefined) return bind
   const problem = (sentence: string) => {
     report.problem('cluster.interface', sentence)
-    return bind // not used, because the agent does not start
+    return bind // a placeholder, because the problem prevents the agent from starting
   }
   const addresses = world.addressesOf(name)
   if (addresses === undefined)
@@ -136,7 +147,7 @@ function bindOf(
     if (addresses.includes(bind.ip)) return bind
     return problem(`${name} does not have the address ${bind.ip}`)
   }
-  const usable = addresses.filter(ip => !/^(fe80:|169\.254\.)/i.test(ip)) // not link-local
+  const usable = addresses.filter(ip => !/^(fe80:|169\.254\.)/i.test(ip)) // exclude link-local addresses
   const own = usable.filter(ip => balancer?.address.includes(ip) !== true)
   const ip = own.find(address => isIP(address) === 4) ?? own[0]
   return ip === undefined ? problem(`${name} has no address to bind to`) : { ip, port: bind.port }
@@ -156,7 +167,7 @@ function tagsOf(
   for (const key of poolTagsIn(node.tags).map(([pool]) => poolTag(pool)))
     report.problem('node.tags', `"${key}" is reserved for services; set services.<name>.pool instead`)
   const tags = tags_file === undefined ? node.tags : readTagsFile(tags_file, world, report)
-  // Members find the balancers by this role.
+  // Other members identify load balancers by this role.
   return balancer === undefined ? tags : withBalancerRole(tags)
 }
 
@@ -208,7 +219,7 @@ function checkSharedAddresses(
   }
 }
 
-/** Returns the address of a text such as `ipv6@[fd00::50]:80 transparent`. */
+/** Extracts the IP address from a `bind` value such as `ipv6@[fd00::50]:80 transparent`. */
 function ipOfBind(bind: string): string | undefined {
   return canonicalIp(/^(?:\w+@)?\[?([\da-f.:]+)\]?:[\d-]+(?: |$)/i.exec(bind)?.[1] ?? '')
 }
@@ -224,7 +235,8 @@ function checkAcme({ balancer, acme, node, state_dir }: Settings, report: Proble
       )
     if ((tls?.hosts.length ?? 0) === 0) continue
     if (!isBalancer(withBalancerRole(node.tags))) report.problem(setting, NEEDS_ROLE)
-    // HAProxy's file has the paths without quotes, and in `map(…)`, where a comma would end them.
+    // Paths under `state_dir` appear unquoted in HAProxy's configuration, including inside `map(…)`,
+    // where a comma would end the path.
     if (!/^[\w.:@/=+-]+$/.test(state_dir))
       report.problem(
         setting,
@@ -237,7 +249,7 @@ function checkDashboardHost(
   { balancer, dashboard: { host } }: Settings,
   report: ProblemReporter,
 ): void {
-  // An own template can have its own `bind` lines.
+  // Skip custom templates, because they can contain their own `bind` lines.
   if (host === undefined || !balancer || !['slots', 'named'].includes(balancer.template)) return
   const frontends = Object.values(balancer.frontends).filter(({ mode }) => mode === 'http')
   const names = [host, host.replace(/^[^.]+/, '*')]

@@ -1,26 +1,35 @@
-/** Keeps an application from taking requests or certificates for the host names of another. Pure. */
+/**
+ * Prevents an application from receiving requests or certificates for another application's domains.
+ * This file is pure.
+ */
 import { hostOf, memoize, splitDomain } from '../base/tools/index.ts'
 import { isRecord } from './settings.ts'
 
-/** A host name that a setting claims. `*` stands for all names. */
+/** A domain that a setting claims. The name `*` stands for all domains. */
 interface Claim {
   readonly name: string
   readonly setting: string
-  /** A route beats all `domains`, so its wildcard also takes the names below it. */
+  /**
+   * True if the claim comes from a route. Routes take precedence over every pool's `domains`, so a
+   * wildcard in a route also captures the subdomains that other applications list.
+   */
   readonly isRoute?: boolean
-  /** True if it takes only a path. That beats the pool for all other names. */
+  /**
+   * True if the claim only covers a path. Such a claim takes precedence over the default pool for
+   * unlisted domains.
+   */
   readonly hasPath?: boolean
-  /** Set if the claim holds only in one frontend. */
+  /** The frontend to which the claim is limited, if any. */
   readonly frontend?: string
 }
 
-/** An application with the section `balancer` of its release. */
+/** An application, with the `balancer` section of its release. */
 interface Claimant {
   readonly name: string
   readonly balancer: unknown
 }
 
-/** Returns a problem for each setting of `own` that competes with `other` for a name. */
+/** Returns a problem for each setting of `own` that claims a domain that `other` also claims. */
 export function contestedNames(own: Claimant, other: Claimant): { path: string; message: string }[] {
   const theirs = claimsOf(other)
   return claimsOf(own).flatMap(claim => {
@@ -39,7 +48,8 @@ export function contestedNames(own: Claimant, other: Claimant): { path: string; 
 const claimsOf = memoize(({ balancer }: Claimant) => claimsIn(balancer))
 
 function takes(claim: Claim, other: Claim): boolean {
-  // The balancer's own check refuses two pools for all other names.
+  // Two default pools (both for `*`) aren't reported here, because the validation of the `balancer`
+  // section already rejects them.
   if (claim.name === '*' && claim.hasPath) return other.name === '*'
   if (claim.name === '*')
     return (

@@ -1,4 +1,4 @@
-/** Valid YAML that could use up the stack, the memory or the CPU. */
+/** Tests valid YAML that could exhaust the stack, the memory or the CPU. */
 import { expect, test } from 'vitest'
 import { serfSource, yamlSource } from './source.ts'
 

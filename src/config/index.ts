@@ -1,7 +1,7 @@
 /**
- * Reads the configuration from files, the environment and flags. The result is checked, complete
- * and frozen. If there are problems, one `ConfigError` lists them all with their places. Each
- * module owns the schema of its settings.
+ * Loads the agent's configuration from files, environment variables and flags. The result is validated,
+ * has all defaults filled in, and is frozen. If there are problems, a single `ConfigError` lists them
+ * all with their locations. Each module defines the schema of its own settings.
  */
 export { balancer as balancerSchema } from './balancer.ts'
 export { checkAgainst } from './check.ts'

@@ -5,7 +5,10 @@ import { type AgentConfig, type ConfigInput, loadConfig } from './load.ts'
 
 const FILE = 'last-good-files.json'
 
-/** Copies the files of a configuration that is active, for `loadLastGood`. Never throws. */
+/**
+ * Saves a copy of the active configuration's files, so that `loadLastGood` can fall back to them. Never
+ * throws.
+ */
 export async function saveLastGood({ state_dir, texts }: AgentConfig, log: Log): Promise<void> {
   try {
     await writeFileAtomic(join(state_dir, FILE), JSON.stringify(texts))
@@ -15,21 +18,22 @@ export async function saveLastGood({ state_dir, texts }: AgentConfig, log: Log):
 }
 
 /**
- * Loads the last good configuration from the copies that `saveLastGood` has made. It is used if the
- * real files have an error. Otherwise a wrong line in `muster.yaml` would take the host out of service
- * at its next boot.
- * @returns undefined if there are no copies, or if this version of Muster cannot use them
+ * Loads the last good configuration from the copies that `saveLastGood` saved. This is the fallback
+ * when the real files contain an error, so that a mistake in `muster.yaml` doesn't take the host out of
+ * service at its next boot.
+ * @returns Undefined if there are no copies, or if this version of Muster can't use them.
  */
 export function loadLastGood(
   input: ConfigInput,
   world: ConfigWorld = systemWorld,
 ): AgentConfig | undefined {
   try {
-    // Reads only the line `state_dir:`, because the rest of the file may be broken.
+    // Read only the `state_dir:` line, because the rest of the file may be invalid.
     const lineOf = (path: string) => /^state_dir:.*/m.exec(world.readText(path))?.[0] ?? '{}'
     const { state_dir } = loadConfig({ ...input, textOf: lineOf }, world)
     const copies = JSON.parse(world.readText(join(state_dir, FILE))) as Record<string, string>
-    // An application that spoils its `env_file` must not keep the agent from starting.
+    // Fall back to the saved copy, so that an application that makes its `env_file` unreadable can't
+    // prevent the agent from starting.
     const readEnvFile: ConfigWorld['readEnvFile'] = (path, user) => {
       try {
         return world.readEnvFile(path, user)
@@ -38,7 +42,8 @@ export function loadLastGood(
         return copies[path]
       }
     }
-    const textOf = (path: string) => copies[path] ?? '{}' // without a copy, the file is new
+    // A file without a copy was added later, so treat it as empty.
+    const textOf = (path: string) => copies[path] ?? '{}'
     return loadConfig({ ...input, textOf }, { ...world, readEnvFile })
   } catch {
     return undefined

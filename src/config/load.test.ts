@@ -5,7 +5,9 @@ import { ConfigError } from './problems.ts'
 
 const worldWith = (files: Readonly<Record<string, string>>) => fakeWorld(files, '/home/me')
 
-/** One `muster.yaml` in the working directory. */
+/**
+ * Loads a configuration from a single `muster.yaml` in the working directory, whose content is `yaml`.
+ */
 function load(yaml: string, more: Omit<ConfigInput, 'files'> = {}) {
   return loadConfig(
     { ...more, files: [{ kind: 'file', path: 'muster.yaml' }] },
@@ -358,7 +360,8 @@ test('the agent uses the last good copy of a damaged keyring, but not of a missi
   expect(messageFor(() => loadConfig({ flags }, worldWith({ '/k.json.last-good': keys })))).toContain(
     'no such file',
   )
-  const closed = { ...worldWith({ '/k.json.last-good': keys }), exists: () => true } // newer keys may be in it
+  // The keyring exists but can't be read, so it may contain newer keys than the copy.
+  const closed = { ...worldWith({ '/k.json.last-good': keys }), exists: () => true }
   expect(messageFor(() => loadConfig({ flags }, closed))).toContain('no such file')
 })
 

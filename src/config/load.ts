@@ -21,41 +21,50 @@ export const DEFAULT_FILE = '/etc/muster/muster.yaml'
 export interface ConfigInput {
   /** Files and directories, in the order of the command line. */
   readonly files?: readonly { readonly kind: 'file' | 'dir'; readonly path: string }[]
-  /** Maps a flag without dashes to its values. A repeatable flag can have several. */
+  /**
+   * The values of each command-line flag, keyed by its name without the leading dash. A repeatable flag
+   * can have several values.
+   */
   readonly flags?: Readonly<Record<string, readonly string[]>>
-  /** Only variables whose names begin with `MUSTER_` are used. */
+  /** The environment variables. Settings are read from those whose names begin with `MUSTER_`. */
   readonly env?: Variables
   /**
    * A program and its arguments, which run as the service `web`. In a container, this is the image's
    * `CMD`.
    */
   readonly command?: readonly string[]
-  /** Returns the content of a configuration file. Default: reads the file. */
+  /** Returns the contents of a configuration file. By default, the file is read from disk. */
   readonly textOf?: (path: string) => string
-  /** The releases of applications. Default: the complete ones in `state_dir`. */
+  /**
+   * The releases of each application. Defaults to the releases in `state_dir` whose deploys were
+   * completed.
+   */
   readonly releaseSets?: ReleaseSets
   /** Replaces the defaults of `state_dir` and `run_dir`. */
   readonly dirs?: { readonly state: string; readonly run: string }
 }
 
-/** All settings with their defaults, checked and frozen. */
+/** The agent's validated and frozen settings, with all defaults filled in. */
 export interface AgentConfig extends CompleteSettings {
   /**
    * The name of the service that runs `ConfigInput.command`. The agent prints this service's output
    * unchanged, and exits when the service has failed permanently.
    */
   readonly mainService: string | undefined
-  /** Sentences for the log, for example about settings without an effect. */
+  /** Warnings to log, for example about settings that have no effect. */
   readonly warnings: readonly string[]
-  /** The releases whose settings were added, by application. */
+  /** The releases whose settings were merged into this configuration, keyed by application. */
   readonly releaseSets: ReleaseSets
-  /** The secret values in those releases. */
+  /** The secret values in the releases of `releaseSets`. */
   readonly secrets: readonly string[]
-  /** The files that were read, in this order. */
+  /** The paths of the configuration files, in the order in which they were read. */
   readonly files: readonly string[]
   /** The contents of `files` and of each `env_file`, by path. */
   readonly texts: Readonly<Record<string, string>>
-  /** The user's settings, and the place of each, such as `muster.yaml:12:3` or `-join`. */
+  /**
+   * The settings that the user wrote, and a function that returns where each was set, such as
+   * `muster.yaml:12:3` or `-join`.
+   */
   readonly origin: {
     readonly settings: object
     readonly whereIs: (path: string) => string | undefined
@@ -63,9 +72,9 @@ export interface AgentConfig extends CompleteSettings {
 }
 
 /**
- * Reads files, the environment and flags, and checks the settings. Flags beat the environment,
- * which beats files.
- * @throws ConfigError with all problems
+ * Loads and validates the settings from files, environment variables and flags. Flags override
+ * environment variables, which override files.
+ * @throws ConfigError that lists all the problems.
  */
 export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld): AgentConfig {
   const { textOf = (path: string) => world.readText(path) } = input
@@ -79,7 +88,7 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
   const defaults = {
     ...commandDefaults(command, env),
     ...(input.dirs && { state_dir: input.dirs.state, run_dir: input.dirs.run }),
-    // A Serf agent has no such port, and flags without a file are the way of a Serf agent.
+    // An agent that is started with flags alone behaves like a Serf agent, which has no peer port.
     ...(isLikeSerf && { api: { peer_port: false } }),
   }
   const fileSources = files.map(path => {
@@ -102,7 +111,8 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
     sources: releases,
   } = readReleaseSets(operators, input.releaseSets)
   const sources = [...releases, directories, ...given]
-  // Check each source alone: a wrong value is an error even if a later source replaces it.
+  // Validate each source on its own, because an invalid value is an error even if a later source
+  // overrides it.
   problems.push(...sources.flatMap(problemsAlone))
   const all = withoutServices(mergeSources(sources), directories.down)
   problems.push(...servicesWithoutCommand(all), ...given.flatMap(preDeploysIn))
@@ -146,9 +156,10 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
 }
 
 /**
- * Loads a configuration again, with other releases. It reads none of the operator's files, so a mistake in
- * them does not stop a deploy, and a deploy applies no half-done change.
- * @throws ConfigError
+ * Reloads a configuration with different releases. It reuses the file contents from the current
+ * configuration instead of reading the operator's files again, so that a deploy neither fails because
+ * of a mistake in them nor applies a half-finished edit.
+ * @throws ConfigError if the resulting configuration is invalid.
  */
 export function withReleaseSets(
   input: ConfigInput,
@@ -163,7 +174,10 @@ export function withReleaseSets(
   )
 }
 
-/** The values that `problemsAlone` has passed. Those of the other applications come again with each deploy. */
+/**
+ * Caches the values that `problemsAlone` found to be valid, because every deploy would otherwise
+ * validate the unchanged settings of all other applications again.
+ */
 const validValues = new WeakSet<object>()
 
 function problemsAlone(source: SettingsSource): readonly ConfigProblem[] {
@@ -188,7 +202,10 @@ function servicesWithoutCommand({ value, place }: SettingsSource): ConfigProblem
   })
 }
 
-/** Reports the settings that only a deploy uses. In a host's own file they would never have an effect. */
+/**
+ * Reports `pre_deploy` settings in the agent's configuration, where they would have no effect because
+ * only a deploy uses them.
+ */
 function preDeploysIn({ value, place }: SettingsSource): ConfigProblem[] {
   const services = isRecord(value) ? value['services'] : undefined
   return Object.entries(isRecord(services) ? services : {}).flatMap(([name, service]) =>
@@ -208,7 +225,10 @@ function withoutServices(source: SettingsSource, names: readonly string[]): Sett
   return { ...source, value: { ...(source.value as object), services: Object.fromEntries(others) } }
 }
 
-/** Returns the keys that lead to each value. A list is one value, and a key without a value is left out. */
+/**
+ * Returns the key path of every value. An array counts as a single value, and keys without a value are
+ * omitted.
+ */
 function pathsIn(value: unknown): string[][] {
   if (!isRecord(value)) return value == null ? [] : [[]]
   return Object.entries(value).flatMap(([key, inner]) => pathsIn(inner).map(path => [key, ...path]))
@@ -226,8 +246,8 @@ function withAbsolutePaths(source: SettingsSource, folder: string): SettingsSour
 }
 
 /**
- * Matches a host name with or without a port. `localhost` does not match: the schema accepts it without
- * a lookup.
+ * Matches a host name, with or without a port. `localhost` is excluded because the schema accepts it
+ * without a DNS lookup.
  */
 const HOST_NAME = /^(?!localhost\b)([A-Za-z][\w.-]*)(:\d+)?$/
 
@@ -268,7 +288,10 @@ function filesIn(folder: string, world: ConfigWorld, problems: ConfigProblem[]):
   }
 }
 
-/** Reads one configuration file. Paths in a `muster.yaml` are relative to the file's folder. */
+/**
+ * Reads one configuration file. Relative paths are resolved against the file's directory in a YAML
+ * file, and against the working directory in a Serf JSON file.
+ */
 function fileSource(
   path: string,
   read: () => string,
@@ -303,8 +326,8 @@ function flagSource(flags: Readonly<Record<string, readonly string[]>>): Setting
 const KEY_VARIABLES = ['cluster.encrypt', 'cluster.balancer_key'].map(variableOf)
 
 /**
- * Supports Docker secrets. For example, if `MUSTER_CLUSTER_ENCRYPT_FILE` names a file, the result has
- * the file's content as `MUSTER_CLUSTER_ENCRYPT`.
+ * Returns the environment variables with Docker secrets resolved. For example, if
+ * `MUSTER_CLUSTER_ENCRYPT_FILE` names a file, `MUSTER_CLUSTER_ENCRYPT` is set to that file's contents.
  */
 function withSecrets(env: Variables, world: ConfigWorld, problems: ConfigProblem[]): Variables {
   const all = { ...env }
@@ -321,11 +344,12 @@ function withSecrets(env: Variables, world: ConfigWorld, problems: ConfigProblem
 }
 
 function environmentSource(env: Variables): SettingsSource {
-  // There is no variable for the role, which is a tag.
+  // The role has no environment variable, because it is set as a tag.
   const available = SETTINGS.filter(({ kind }) => kind !== 'role')
   const settings = available
     .filter(({ path }) => (env[variableOf(path)] ?? '') !== '')
-    // MUSTER_CLUSTER_COMPRESS=false is not inverted. Only the flag -disable-compression is.
+    // Only flags such as `-disable-compression` are inverted. An environment variable such as
+    // `MUSTER_CLUSTER_COMPRESS=false` sets the value directly.
     .map(
       (setting): Setting => (setting.kind === 'inverted' ? { ...setting, kind: 'boolean' } : setting),
     )
@@ -340,7 +364,7 @@ function environmentSource(env: Variables): SettingsSource {
   )
   const warnings = unknown.flatMap(name => {
     const similar = nearest(name, variables)
-    if (similar === undefined) return [] // probably the variable of another program
+    if (similar === undefined) return [] // the variable probably belongs to another program
     return [`the environment variable ${name} is not a setting; did you mean ${similar}?`]
   })
   const textsOf = (setting: Setting) => splitVariable(setting, env[variableOf(setting.path)] ?? '')
@@ -348,8 +372,8 @@ function environmentSource(env: Variables): SettingsSource {
 }
 
 /**
- * Splits a variable's value into list items, at commas. Event handlers can contain commas, so they are
- * split at line ends.
+ * Splits an environment variable's value into list items at commas. Event handlers are split at
+ * newlines instead, because they can contain commas.
  */
 function splitVariable({ kind, path }: Setting, text: string): string[] {
   if (kind !== 'list' && kind !== 'tags') return [text]

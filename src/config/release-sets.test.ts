@@ -10,7 +10,11 @@ import { loadConfig } from './load.ts'
 const ID = 'a'.repeat(12)
 const SHOP = '{ pools: { web: { domains: shop.example.org } } }'
 
-/** Loads the settings of a balancer with these applications. Each has the pool `web`. */
+/**
+ * Loads the configuration of a load balancer that serves the given applications, each of which has a
+ * pool named `web`.
+ * @param balancers the `balancer` section of each application's `muster.yaml`, by application name
+ */
 function load(balancers: Readonly<Record<string, string>>) {
   const stateDir = mkdtempSync(join(tmpdir(), 'releaseSets-'))
   onTestFinished(() => rmSync(stateDir, { recursive: true }))

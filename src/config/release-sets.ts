@@ -1,4 +1,4 @@
-/** Adds the settings of applications to those of the operator. The operator's settings win. */
+/** Merges the settings of deployed applications with the operator's settings, which take precedence. */
 import { isDeepStrictEqual } from 'node:util'
 import { messageOf } from '../base/tools/index.ts'
 import type { ServiceSpec } from '../host/supervisor/index.ts'
@@ -35,10 +35,11 @@ interface ReadReleaseSets {
 }
 
 /**
- * Reads the release sets. Never throws: errors are in the sources.
- * @param operators the operator's settings, which name the folders
- * @param wanted default: the complete release of each application. One that cannot be read is then left
- *   out with a warning, so that the agent still starts
+ * Reads each application's release set and converts it to a settings source. Never throws, because
+ * errors are returned in the sources.
+ * @param operators The operator's settings, which specify the state and run directories.
+ * @param wanted The release sets to read. Defaults to each application's last completed release, in
+ *   which case an unreadable release is skipped with a warning so that the agent still starts.
  */
 export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefined): ReadReleaseSets {
   const { state_dir, run_dir, balancer } = operators as Readonly<Record<string, unknown>>
@@ -50,7 +51,8 @@ export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefi
   const secrets: string[] = []
   const claimants: { name: string; balancer: unknown }[] = []
   const publicIps = readPublicIps(stateDir)?.ips
-  // Another order would be another file for HAProxy, and cost a reload.
+  // Sort the applications, because a different order would change HAProxy's configuration file and
+  // cause an unnecessary reload.
   for (const name of (wanted === undefined ? namesIn(stateDir) : Object.keys(wanted)).sort()) {
     const where = `the release of ${name}`
     try {
@@ -97,13 +99,20 @@ export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefi
   return { releaseSets, sources, secrets, applications }
 }
 
-/** The settings of the release sets that are in use. A release never changes, so a deploy reads only its own. */
+/**
+ * Caches the settings of the release sets that are in use. Releases never change, so a deploy only has
+ * to read the releases of the application that it deploys.
+ */
 const readBefore = new WeakMap<
   ReleaseSet,
   ReturnType<typeof readReleaseSet> & { readonly key: string }
 >()
 
-/** @param balancer the operator's section. Without it, the host is no balancer */
+/**
+ * Reads the settings and secrets of one application's release set.
+ * @param balancer The operator's `balancer` section. If it is undefined, this host isn't a load
+ *   balancer and the release's `balancer` section is dropped.
+ */
 function readReleaseSet(
   stateDir: string,
   name: string,
@@ -124,7 +133,10 @@ function readReleaseSet(
   return { value: { ...others, ...(own && { balancer: own }) }, released, secrets }
 }
 
-/** The deploy of another application may have confirmed a newer address than the release has. */
+/**
+ * Replaces the release's `failover.public_ips` with `ips`, because a later deploy of another
+ * application may have confirmed newer addresses.
+ */
 function withPublicIps(
   balancer: Readonly<Record<string, unknown>>,
   ips: readonly string[] | undefined,
@@ -135,7 +147,10 @@ function withPublicIps(
     : balancer
 }
 
-/** Names the operator's frontends first. The first frontend gets the domains of all applications. */
+/**
+ * Reorders the application's frontends so that the operator's frontends come first. The order matters
+ * because the first frontend serves the domains of all applications.
+ */
 function withFrontendsOf(operators: unknown, own: Readonly<Record<string, unknown>>): object {
   const theirs = isRecord(operators) ? operators['frontends'] : undefined
   if (!isRecord(theirs) || !isRecord(own['frontends'])) return own
@@ -143,7 +158,10 @@ function withFrontendsOf(operators: unknown, own: Readonly<Record<string, unknow
   return { ...own, frontends: { ...empty, ...own['frontends'] } }
 }
 
-/** A user who cannot read the folder, such as one who only checks a file, sees no application. */
+/**
+ * Lists the deployed applications. Returns none if the state directory is unreadable, for example when
+ * an unprivileged user is only validating a file.
+ */
 function namesIn(stateDir: string): string[] {
   try {
     return stateDir === '' ? [] : applicationsIn(stateDir)
@@ -157,7 +175,9 @@ function has(value: unknown, [key, ...rest]: Path): boolean {
   return isRecord(value) && Object.hasOwn(value, key) && has(value[String(key)], rest)
 }
 
-/** Returns the paths at which one value would silently replace the other. */
+/**
+ * Returns the paths at which merging `a` and `b` would silently overwrite a value with a different one.
+ */
 function conflictsOf(a: unknown, b: unknown, path: Path): Path[] {
   if (isRecord(a) && isRecord(b))
     return Object.keys(b).flatMap(key => conflictsOf(a[key], b[key], [...path, key]))

@@ -10,13 +10,16 @@ type RootPath = readonly [setting: string, path: string | undefined]
 
 type Command = string | readonly string[] | undefined
 
-/** Variables that say where programs and libraries are loaded from. */
+/** The environment variables that determine where programs and libraries are loaded from. */
 const SEARCH_PATHS = ['PATH', 'LD_LIBRARY_PATH', 'LD_PRELOAD', 'NODE_PATH', 'PYTHONPATH', 'BASH_ENV']
 /** Matches an absolute file path in a line of HAProxy's configuration, such as `crt /etc/site.pem`. */
 const HAPROXY_FILE =
   /(?:(?:file(?: \d+)?|lua-load\S*|crt(?:-list)?|-f) +|\bmap\w*\()["']?(\/[^\s"',)]+)/g
 
-/** The settings whose paths the agent creates at its start. After that, root owns them, even in /tmp. */
+/**
+ * The settings whose paths the agent creates when it starts. From then on root owns those paths, even
+ * if they are in /tmp.
+ */
 const MADE_BY_AGENT = ['state_dir', 'run_dir', 'balancer.config']
 
 const NOT_AS_ROOT = 'Remove `as_root` from this step, or make root the owner of that path'
@@ -25,8 +28,9 @@ const MOVE =
 const SET_USER = 'Set `user` for this service too. If the service must run as root, set `user: root`'
 
 /**
- * Reports privilege escalations: files that root uses, but that the user of a service can change.
- * @param files the configuration files
+ * Reports possible privilege escalations, which are files that root uses but that a service's user can
+ * modify.
+ * @param files The paths of the configuration files.
  */
 export function checkRootPaths(
   config: CompleteSettings,
@@ -49,7 +53,8 @@ export function checkRootPaths(
       `root uses ${path}, but user ${writer.user} of service ${name} can change ${writer.path}, which would let the service gain root access. ${advice}`,
     )
   }
-  // A word that names no file now is probably no path, or a file that the command will make.
+  // Check a command's program, and those of its arguments that are existing files. Any other argument
+  // is probably either not a path, or a file that the command will create.
   const checkWords = (setting: string, line: Command, advice: string, cwd?: string) => {
     const [program, ...others] = pathsIn(line, cwd)
     check([setting, program], advice)
@@ -87,8 +92,8 @@ export function checkRootPaths(
 }
 
 /**
- * Checks a file that lists the servers of a pool. The file is unsafe if a service's user can change it.
- * @returns the error message. Undefined if the file is safe, or if the agent is not root
+ * Checks that no service's user can modify a file that lists a pool's servers.
+ * @returns An error message, or undefined if the file is safe or the agent isn't running as root.
  */
 export function distrustOf(
   path: string,
@@ -109,7 +114,7 @@ function agentCommands({
   acme,
   balancer,
 }: CompleteSettings): [string, Command][] {
-  const handlers = event_handlers.map(handler => handler.replace(/^[^\s/=]*=/, '')) // without the filter
+  const handlers = event_handlers.map(handler => handler.replace(/^[^\s/=]*=/, '')) // strip the event filter
   return [
     ...handlers.map((line): [string, Command] => ['event_handlers', line]),
     ['notify', notify],
@@ -143,8 +148,9 @@ function agentPaths(
 }
 
 /**
- * Returns the token, certificate and kubeconfig files of registries or log sinks. Root sends tokens to
- * these servers. A user who swaps in a symlink or another kubeconfig could make root send any file.
+ * Returns the token, certificate and kubeconfig files of registries or log sinks. The agent reads them
+ * as root and sends the tokens to those servers, so a user who swapped in a symlink or another
+ * kubeconfig could make it leak any file.
  */
 function filesIn(section: string, servers: Readonly<Record<string, object | undefined>>): RootPath[] {
   return Object.entries(servers).flatMap(([name, settings]) =>
@@ -155,8 +161,8 @@ function filesIn(section: string, servers: Readonly<Record<string, object | unde
 }
 
 /**
- * Returns the files that HAProxy opens as root. Other users must not be able to replace them: a symlink
- * in place of an error page, for example, could show any file to visitors.
+ * Returns the files that HAProxy opens as root. Other users must not be able to replace them. For
+ * example, replacing an error page with a symlink could expose any file to clients.
  */
 function haproxyPaths(balancer: NonNullable<CompleteSettings['balancer']>): RootPath[] {
   const { frontends, pools, extra } = balancer

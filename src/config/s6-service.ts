@@ -10,7 +10,10 @@ const OWN_FILES: readonly string[] = [
   'timeout-finish',
   'notification-fd',
 ]
-/** The files of a service directory that Muster reads. `log` is a service directory, too. */
+/**
+ * The files that Muster reads in an S6 service directory, including those in `log`, which is a service
+ * directory itself.
+ */
 export const FILES: readonly string[] = [...OWN_FILES, ...OWN_FILES.map(file => `log/${file}`)]
 
 type Warn = (sentence: string) => void
@@ -24,20 +27,20 @@ interface Settings {
 
 interface NamedSettings {
   readonly name: string
-  /** True if the service directory has a file `down`, or lacks the file `run`. */
+  /** True if the service directory contains a `down` file or has no `run` script. */
   readonly isDown: boolean
   readonly settings: Settings
 }
 
 /**
- * Translates an S6 service directory into settings of `services`. Returns one service, and a second
- * service for the logger if there is a `log/run`.
- * @param runDir the directory for the named pipe from the service to its logger
- * @param warn is called with a message for each invalid file
+ * Converts an S6 service directory to entries for the `services` section. Returns one service, plus a
+ * second one for its logger if there is a `log/run` script.
+ * @param runDir The directory in which to create the named pipe from the service to its logger.
+ * @param warn Called with a message for each invalid file.
  */
 export function servicesIn(folder: Folder, path: string, runDir: string, warn: Warn): NamedSettings[] {
   const { files, errors } = folder
-  const name = folder.name.replaceAll('.', '-') // such as php8.3-fpm; services have no dots
+  const name = folder.name.replaceAll('.', '-') // service names can't contain dots, as in php8.3-fpm
   for (const error of errors) warn(error)
   if (files['run'] === undefined && errors.length === 0)
     warn('the run script is missing, so nothing is started')
@@ -57,12 +60,15 @@ export function servicesIn(folder: Folder, path: string, runDir: string, warn: W
 type Files = Readonly<Record<string, FileStart | undefined>>
 
 /**
- * This variable makes s6-overlay's program `with-contenv` keep the environment when a script calls it.
- * `commandOf` handles `with-contenv` in the `#!` line.
+ * This environment variable makes s6-overlay's `with-contenv` program keep the existing environment
+ * when a script calls it. A `with-contenv` in the `#!` line is handled by `commandOf` instead.
  */
 const CONTENV = { S6_KEEP_ENV: '1' }
 
-/** @param name what S6 calls the service, such as `web` or `web/log` */
+/**
+ * Converts the files of one S6 service directory to a service's settings.
+ * @param name The service's name in S6, such as `web` or `web/log`.
+ */
 function settingsOf(name: string, path: string, files: Files, warn: Warn): Settings {
   if (files['run']?.isExecutable === false)
     warn('the run script is not executable; fix this with: chmod +x run')
@@ -74,7 +80,7 @@ function settingsOf(name: string, path: string, files: Files, warn: Warn): Setti
     env: CONTENV,
     ...readyOf(files, warn),
     ...finishOf(files, warn),
-    // 0 means no limit in S6, and the default here.
+    // In S6, a `timeout-kill` of 0 means no limit. Muster uses its default timeout instead.
     stop: { ...(timeout && { timeout: `${timeout}ms` }), ...(signal && { signal }) },
   }
 }
@@ -86,21 +92,25 @@ function settingsOf(name: string, path: string, files: Files, warn: Warn): Setti
 const MAKE_PIPE = '[ -p "$0" ] || mkfifo -m 600 "$0" 2>/dev/null'
 
 /**
- * A shell command that waits up to 10 s for the logger to open the pipe. A pipe that nobody holds loses its
- * content, such as the last words of a service that ends at once.
+ * A shell command that waits up to 10 seconds for the logger to open the pipe. A pipe's contents are
+ * lost when no process has it open, so the output of a service that exits immediately would otherwise
+ * never be logged.
  */
 const AWAIT_LOGGER = `timeout 10 sh -c ': >"$0"' "$0"`
 
-/** Sends the standard output into a named pipe. No line is lost while the logger restarts. */
+/**
+ * Wraps the service's command so that its standard output goes to a named pipe. No lines are lost while
+ * the logger restarts.
+ */
 function withLogger(service: Settings, pipe: string, isLoggerDown: boolean): Settings {
   const script = [MAKE_PIPE, ...(isLoggerDown ? [] : [AWAIT_LOGGER]), 'exec "$@" 1<>"$0"'].join('; ')
   return { ...service, command: ['sh', '-c', script, pipe, ...service.command] }
 }
 
 /**
- * A shell script that runs the logger. The script holds the pipe open, so that the logger does not end
- * when the service restarts. On SIGTERM, the script closes the pipe. The logger then reads the
- * remaining lines, and ends.
+ * A shell script that runs the logger. The script holds the pipe open, so that the logger doesn't exit
+ * when the service restarts. On SIGTERM, the script closes the pipe, and the logger reads the remaining
+ * lines and exits.
  */
 const LOGGER = `${MAKE_PIPE}; exec 9<>"$0"
 trap 'exec 9>&-' TERM
@@ -117,8 +127,8 @@ function asLogger(service: Settings, pipe: string): Settings {
 }
 
 /**
- * The timeout that Muster uses where S6 waits for ever. S6 does so for readiness, and for `finish` if
- * `timeout-finish` is 0.
+ * The timeout that Muster uses where S6 would wait forever: for readiness, and for the `finish` script
+ * if `timeout-finish` is 0.
  */
 const NO_TIMEOUT = '24h'
 
@@ -143,9 +153,9 @@ function finishOf(files: Files, warn: Warn): object {
 }
 
 /**
- * Returns the command for a script, and skips `with-contenv` in its `#!` line. That program reads the
- * container's variables from files that only the init of s6-overlay writes. Under Muster, services
- * inherit the variables instead.
+ * Returns the command that runs a script, bypassing `with-contenv` if it is in the `#!` line. That
+ * program reads the container's environment variables from files that only s6-overlay's init writes.
+ * Under Muster, services inherit the environment instead.
  */
 function commandOf(program: string, file: FileStart | undefined): string[] {
   const interpreter = /^#!\s*\S*\/with-contenv\s+(.+)$/.exec(file?.firstLine ?? '')?.[1]
@@ -153,7 +163,10 @@ function commandOf(program: string, file: FileStart | undefined): string[] {
   return [...interpreter.trim().split(/\s+/), program]
 }
 
-/** @returns undefined for a missing or wrong number */
+/**
+ * Parses the number in the file `name`. Returns undefined if the file is missing, or after warning that
+ * it doesn't contain a number.
+ */
 function numberIn(files: Files, name: string, warn: Warn): number | undefined {
   const text = files[name]?.firstLine
   if (text === undefined) return undefined
@@ -162,7 +175,7 @@ function numberIn(files: Files, name: string, warn: Warn): number | undefined {
   return undefined
 }
 
-/** Linux's numbers of the signals that `stop.signal` takes. */
+/** Maps Linux signal numbers to names, for the signals that `stop.signal` accepts. */
 const SIGNAL_NUMBERS: Readonly<Record<string, string>> = {
   1: 'HUP',
   2: 'INT',
@@ -174,7 +187,10 @@ const SIGNAL_NUMBERS: Readonly<Record<string, string>> = {
   28: 'WINCH',
 }
 
-/** Reads the signal in the file `down-signal`: a name, such as TERM or SIGTERM, or a number. */
+/**
+ * Parses the signal in the `down-signal` file, which is either a number or a name such as TERM or
+ * SIGTERM.
+ */
 function signalIn(files: Files, warn: Warn): string | undefined {
   const text = files['down-signal']?.firstLine.toUpperCase()
   if (text === undefined) return undefined

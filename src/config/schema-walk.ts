@@ -13,7 +13,10 @@ export function schemasAt(schema: z.ZodType, path: readonly PropertyKey[]): z.Zo
 
 const WRAPPERS = [z.ZodOptional, z.ZodNullable, z.ZodPrefault, z.ZodDefault]
 
-/** Removes wrappers such as `optional` and `default`. Splits a union into its types. */
+/**
+ * Removes wrappers such as `optional` and `default` from a schema, and splits a union into its member
+ * types.
+ */
 function unwrap(schema: unknown): z.ZodType[] {
   if (schema instanceof z.ZodUnion) return schema.options.flatMap(unwrap)
   if (schema instanceof z.ZodPipe) return unwrap(schema.in)
@@ -30,7 +33,10 @@ function childrenOf(schema: z.ZodType, key: string): z.ZodType[] {
 
 type Change = (value: unknown, schemas: readonly z.ZodType[], at: Path) => unknown
 
-/** Changes each value that is neither a list nor a map. */
+/**
+ * Returns a copy of `value` with `change` applied to every leaf, which is any value that is neither an
+ * array nor an object.
+ */
 function mapLeaves(
   value: unknown,
   schemas: readonly z.ZodType[],
@@ -46,14 +52,21 @@ function mapLeaves(
   return Object.fromEntries(Object.entries(value).map(([key, child]) => [key, mapChild(child, key)]))
 }
 
-/** Turns the milliseconds in checked settings into durations as people write them. */
+/**
+ * Returns the validated settings with their durations converted from milliseconds back to strings such
+ * as `30s`.
+ */
 export function withWrittenDurations(settings: object, schema: z.ZodType): object {
   return mapLeaves(settings, unwrap(schema), (value, schemas) =>
     typeof value === 'number' && schemas.includes(duration.in) ? writeDuration(value) : value,
   ) as object
 }
 
-/** Resolves the relative paths in a value against `folder`, unless `otherFolderOf` their setting names another. */
+/**
+ * Resolves the relative paths in `value` against a base directory.
+ * @param otherFolderOf Returns a different base directory for a particular setting, or undefined to use
+ *   the default.
+ */
 export function resolvePaths(
   value: unknown,
   schemas: readonly z.ZodType[],
@@ -69,14 +82,17 @@ export function resolvePaths(
   )
 }
 
-/** A path in the settings. */
+/** A file system path, together with the setting that contains it. */
 export interface NamedPath {
   readonly setting: Path
   readonly path: string
   readonly isSecret: boolean
 }
 
-/** Lists the absolute paths in settings, and those that `resolvePaths` would resolve. Of a volume, it lists the source. */
+/**
+ * Lists the file system paths in the settings: the absolute paths, and the relative paths that
+ * `resolvePaths` would resolve. For a volume, only the source path is listed.
+ */
 export function pathsIn(settings: unknown, schema: z.ZodType): NamedPath[] {
   const found: NamedPath[] = []
   mapLeaves(settings, unwrap(schema), (leaf, schemas, setting) => {
@@ -88,7 +104,10 @@ export function pathsIn(settings: unknown, schema: z.ZodType): NamedPath[] {
   return found
 }
 
-/** Lists the commands in settings, each with its first word. */
+/**
+ * Lists each setting that contains a command, together with the program that the command runs (its
+ * first word).
+ */
 export function programsIn(
   settings: unknown,
   schema: z.ZodType,
@@ -117,7 +136,10 @@ function resolveLeaf(value: unknown, schemas: readonly z.ZodType[], folder: stri
   return isBuiltIn ? value : resolvePath(folder, value)
 }
 
-/** Resolves a path against `folder`. Does not change HAProxy's names, such as `@system-ca`. */
+/**
+ * Resolves a relative path against a directory. HAProxy's special names, such as `@system-ca`, are
+ * returned unchanged.
+ */
 export function resolvePath(folder: string, path: string): string {
   if (path === '' || path.startsWith('/') || path.startsWith('@')) return path
   return path === '.' ? folder : `${folder.replace(/\/$/, '')}/${path.replace(/^(?:\.\/)+/, '')}`

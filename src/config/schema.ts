@@ -21,15 +21,16 @@ import { balancer } from './balancer.ts'
 import { cluster } from '../cluster/node/schema.ts'
 import { providers } from '../balancer/providers/schema.ts'
 
-/** The facilities that Serf knows, in the order of RFC 5424, section 6.2.1. */
+/** The syslog facilities that Serf accepts, in the order of RFC 5424, section 6.2.1. */
 const FACILITIES = [
   ...'KERN USER MAIL DAEMON AUTH SYSLOG LPR NEWS UUCP CRON AUTHPRIV FTP'.split(' '),
   ...'LOCAL0 LOCAL1 LOCAL2 LOCAL3 LOCAL4 LOCAL5 LOCAL6 LOCAL7'.split(' '),
 ]
 
 /**
- * Returns the number of a syslog facility in RFC 5424. That is its index in `FACILITIES`, except for
- * LOCAL0 to LOCAL7. These have the numbers 16 to 23, and the list skips 12 to 15.
+ * Returns the number that RFC 5424 assigns to a syslog facility. This is the facility's index in
+ * `FACILITIES`, except that LOCAL0 to LOCAL7 are numbered 16 to 23, because the list omits the
+ * facilities 12 to 15.
  */
 export function facilityNumber(facility: string): number {
   return facility.startsWith('LOCAL') ? 16 + Number(facility.slice(-1)) : FACILITIES.indexOf(facility)
@@ -66,7 +67,10 @@ const services = mapOf(service).transform((all, context) => {
   return all
 })
 
-/** Checks `muster.yaml`. A JSON schema and `docs/reference/configuration.md` are made from this schema. */
+/**
+ * The schema of the agent's configuration. The JSON schema and `docs/reference/configuration.md` are
+ * generated from it.
+ */
 export const FileSchema = z.strictObject({
   node: section({
     name: line
@@ -251,5 +255,5 @@ export const FileSchema = z.strictObject({
   run_dir: path.prefault('/run/muster').describe('The directory for sockets and lock files.'),
 })
 
-/** All settings with their defaults. Durations are in milliseconds. */
+/** All settings, with their defaults filled in. Durations are in milliseconds. */
 export type Settings = z.output<typeof FileSchema>

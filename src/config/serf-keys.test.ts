@@ -7,7 +7,10 @@ import { SERF_KEYS_WITHOUT_EFFECT, SETTINGS } from './settings.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')
 
-/** Every key of Serf's files up to 0.10.2, each as Serf takes it. Only `discover` is missing: it is an error. */
+/**
+ * A valid value for every key in the configuration files of Serf up to 0.10.2, except for `discover`,
+ * which Muster refuses.
+ */
 const SAMPLES: Readonly<Record<string, unknown>> = {
   node_name: 'web-1',
   role: 'web',

@@ -18,7 +18,10 @@ function write(file: string, text = ''): void {
   chmodSync(path, 0o755)
 }
 
-/** @param services the section `services` of the `muster.yaml` beside the directory */
+/**
+ * Loads a `muster.yaml` that is next to the services directory, and has `services` as its `services`
+ * section.
+ */
 function load(services: object = {}): AgentConfig {
   const path = join(folder, 'muster.yaml')
   writeFileSync(path, JSON.stringify({ services_dir: 's', services }))

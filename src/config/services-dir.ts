@@ -7,22 +7,22 @@ import { FILES, servicesIn } from './s6-service.ts'
 import { EMPTY_SOURCE, type SettingsSource } from './text-file.ts'
 
 interface ServicesDir extends SettingsSource {
-  /** Services that do not run, even if other sources have settings for them. */
+  /** The names of the services that must not run, even if other sources have settings for them. */
   readonly down: readonly string[]
 }
 
 /**
- * The agent warns if `services_dir` has more services than this, because the path may be wrong. On a
- * busy machine, 100 services took 9 s to start.
+ * The agent warns if `services_dir` contains more services than this, because the path may be wrong and
+ * startup would be slow. On a busy machine, 100 services took 9 seconds to start.
  */
 const SERVICES_EXPECTED = 200
 
 const NONE: ServicesDir = { ...EMPTY_SOURCE, down: [] }
 
 /**
- * Makes a service from each S6 service directory in `services_dir`. A directory with a mistake
- * gives a warning, and the other services run.
- * @param settings the settings of all other sources
+ * Creates a service for each S6 service directory in `services_dir`. An invalid directory only causes a
+ * warning, so that the other services still run.
+ * @param settings The merged settings from the operator's other sources.
  */
 export function servicesDirSource(settings: unknown, world: ConfigWorld): ServicesDir {
   const given = settings as Readonly<Record<string, unknown>>

@@ -1,15 +1,18 @@
-/** A setting of `muster.yaml` that a flag, the environment or Serf's JSON can also set. */
+/**
+ * A setting in the agent's configuration that can also be set with a flag, an environment variable or
+ * Serf's JSON configuration.
+ */
 export interface Setting {
   /** The path in `muster.yaml`, such as `cluster.bind`. */
   readonly path: string
   /**
-   * The type of the value. `inverted`: a boolean whose flag negates it, such as `-disable-compression`.
-   * `role`: a text that becomes the tag `role`.
+   * The type of the value. `inverted` is a boolean whose flag negates it, such as
+   * `-disable-compression`. `role` is a string that becomes the value of the `role` tag.
    */
   readonly kind: 'text' | 'number' | 'boolean' | 'inverted' | 'list' | 'tags' | 'role'
   /** The command-line flag, without its leading dashes. Empty if the setting has no flag. */
   readonly flag: string
-  /** The key in Serf's JSON. Empty: there is none. */
+  /** The key in Serf's JSON configuration. Empty if Serf has no such setting. */
   readonly serfKey: string
   readonly placeholder: string
   readonly help: string
@@ -25,7 +28,8 @@ type Row = [
 ]
 
 /**
- * The table behind `SETTINGS`, for the command line, Serf's files and the documentation.
+ * The compact table from which `SETTINGS` is built. It is used for the command line, Serf's
+ * configuration files and the documentation.
  */
 const ROWS: readonly Row[] = [
   [
@@ -182,30 +186,33 @@ export const SETTINGS: readonly Setting[] = ROWS.map(
 )
 
 /**
- * The keys of Serf's configuration file that Muster ignores. Each value is the reason that the warning
- * gives. A key with the value undefined causes no warning.
+ * The keys in Serf's configuration file that Muster ignores, each mapped to the reason to give in the
+ * warning. Keys that map to undefined are ignored without a warning.
  */
 export const SERF_KEYS_WITHOUT_EFFECT: Readonly<Record<string, string | undefined>> = {
   leave_on_terminate: undefined, // this agent always leaves on SIGTERM
   enable_compression: undefined, // has no effect in Serf either
   disable_coordinates: undefined,
   validate_node_names: undefined,
-  mdns: undefined, // only has options of `discover`, which is an error
+  mdns: undefined, // only contains options for `discover`, which Muster rejects
   statsite_addr: 'metrics are not sent to statsite',
   statsd_addr: 'metrics are not sent to statsd',
 }
 
-/** Returns for example `MUSTER_CLUSTER_BIND` for `cluster.bind`. */
+/**
+ * Returns the name of the environment variable for a setting, such as `MUSTER_CLUSTER_BIND` for
+ * `cluster.bind`.
+ */
 export function variableOf(path: string): string {
   return `MUSTER_${path.toUpperCase().replaceAll('.', '_')}`
 }
 
 /**
- * Converts the texts of a flag or an environment variable to the setting's type. An invalid text is
- * returned unchanged, so that the schema reports it.
+ * Converts the string values of a flag or environment variable to the setting's type. An invalid string
+ * is returned unchanged, so that the schema reports it.
  */
 export function valueFromText(setting: Setting, texts: readonly string[]): unknown {
-  const last = texts.at(-1) ?? '' // if a flag is repeated, its last value counts
+  const last = texts.at(-1) ?? '' // if a flag is repeated, the last value wins
   switch (setting.kind) {
     case 'list':
       return [...texts]
@@ -223,19 +230,28 @@ export function valueFromText(setting: Setting, texts: readonly string[]): unkno
   }
 }
 
-/** Accepts the same texts as Go's `strconv.ParseBool`. */
+/**
+ * Parses a boolean, accepting the strings that Go's `strconv.ParseBool` accepts. Any other string is
+ * returned unchanged.
+ */
 function booleanFrom(text: string, isInverted: boolean): unknown {
   if (/^(1|t|true)$/i.test(text)) return !isInverted
   return /^(0|f|false)$/i.test(text) ? isInverted : text
 }
 
-/** Splits KEY=VALUE. Any other text gets an empty key, which the schema refuses. */
+/**
+ * Splits a `KEY=VALUE` string. A string in any other format gets an empty key, which the schema
+ * rejects.
+ */
 function splitTag(text: string): [string, string] {
   const index = text.indexOf('=')
   return index <= 0 ? ['', text] : [text.slice(0, index), text.slice(index + 1)]
 }
 
-/** Sets the value at a path such as `cluster.bind`. Merges a map into an existing map. */
+/**
+ * Sets the value at a dotted path such as `cluster.bind`. If both the old and the new value are maps,
+ * they are merged.
+ */
 export function setAt(target: Record<string, unknown>, path: string, value: unknown): void {
   const keys = path.split('.')
   const last = keys.pop() as string

@@ -4,21 +4,21 @@ import { isRecord, setAt, SERF_KEYS_WITHOUT_EFFECT, type Setting, SETTINGS } fro
 import { parseText, type Path, type SettingsSource } from './text-file.ts'
 import { adviseOnKey } from './unknown-key.ts'
 
-/** Reads a `muster.yaml`. Never throws: errors are in `problems`. */
+/** Parses the text of a `muster.yaml`. Never throws, because errors are returned in `problems`. */
 export function yamlSource(name: string, text: string): SettingsSource {
   const file = parseText(name, text)
   const problems = [...file.problems]
   if (text.trim() === '')
-    // as a full disk can leave it
+    // An empty file is an error because it may have been truncated by a full disk.
     problems.push({
       path: '',
       where: name,
       message: "is empty. If you don't need any settings, write {}",
     })
-  return { ...file, problems, value: file.value ?? {} } // a file with comments only has the value null
+  return { ...file, problems, value: file.value ?? {} } // a file that contains only comments parses as null
 }
 
-/** Reads a configuration file of Serf. As in Serf, keys can be in upper or lower case. */
+/** Parses a Serf configuration file. As in Serf, keys are case-insensitive. */
 export function serfSource(name: string, text: string): SettingsSource {
   const file = parseText(name, textOfFirstValue(text))
   const problems = [...file.problems]
@@ -46,7 +46,8 @@ export function serfSource(name: string, text: string): SettingsSource {
     else problems.push(HIDDEN_PROBLEM)
   }
   const place: SettingsSource['place'] = path => {
-    // The path of a setting from Serf's file has one or two keys, such as `cluster.bind`.
+    // A setting from a Serf file has a path of one or two keys, such as `event_handlers` or
+    // `cluster.bind`.
     const key = keyByPath.get(String(path[0])) ?? keyByPath.get(path.slice(0, 2).join('.'))
     return key === undefined ? undefined : file.place([key])
   }
@@ -65,7 +66,10 @@ export function isJoinedList(path: string): boolean {
   return JOINED_LIST.test(path)
 }
 
-/** Merges several sources of settings into one. A later source wins. Maps are merged by key. */
+/**
+ * Merges several sources of settings into one. Later sources override earlier ones, and maps are merged
+ * key by key.
+ */
 export function mergeSources(sources: readonly SettingsSource[]): SettingsSource {
   return {
     value: sources.reduce<unknown>((merged, { value }) => mergeValues(merged, value, ''), {}),
@@ -86,7 +90,7 @@ export function mergeSources(sources: readonly SettingsSource[]): SettingsSource
   }
 }
 
-/** Returns a warning for each list that loses items, because a later file replaces it. */
+/** Returns a warning for each list that loses items because a later file replaces it. */
 export function replacedLists(files: readonly SettingsSource[]): string[] {
   return files.flatMap((file, index) => {
     const earlier = mergeSources(files.slice(0, index))
@@ -106,8 +110,8 @@ function pathsOfLostItems(before: unknown, after: unknown, path: Path): Path[] {
 }
 
 /**
- * Finds the source that an item of a `JOINED_LIST` comes from. Also returns the item's path in that
- * source.
+ * Finds the source that contributed an item of a concatenated list (see `JOINED_LIST`), and the item's
+ * path within that source.
  */
 function itemOfJoinedList(sources: readonly SettingsSource[], path: Path) {
   const at = path.findIndex((_, length) => JOINED_LIST.test(path.slice(0, length).join('.')))
@@ -137,7 +141,7 @@ function mergeValues(before: unknown, after: unknown, path: string): unknown {
   return merged
 }
 
-/** True if Serf ignores this value. */
+/** Returns true if Serf treats this value as not set. */
 function isUnset(value: unknown): boolean {
   return value === '' || value === false || (typeof value === 'number' && value <= 0)
 }
@@ -159,7 +163,10 @@ function textOfFirstValue(text: string): string {
 const isText = (value: unknown) => typeof value === 'string'
 const isBoolean = (value: unknown) => typeof value === 'boolean'
 
-/** The JSON type of each kind of setting: its name for errors, and a check. */
+/**
+ * For each kind of setting, the name of its JSON type for error messages, and a function that checks a
+ * value's type.
+ */
 const JSON_TYPES: Readonly<Record<Setting['kind'], readonly [string, (value: unknown) => boolean]>> = {
   text: ['a string', isText],
   role: ['a string', isText],

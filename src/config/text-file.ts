@@ -21,28 +21,35 @@ export type Path = readonly PropertyKey[]
 /** The place where a value or a key was written, such as `muster.yaml:6:5`, and an excerpt. */
 export type Place = Required<Pick<ConfigProblem, 'where' | 'details'>>
 
-/** Unchecked settings from a file, flags or the environment, structured like `muster.yaml`. */
+/**
+ * Settings from a file, flags or environment variables that haven't been validated yet. They have the
+ * same structure as the agent's configuration.
+ */
 export interface SettingsSource {
   readonly value: unknown
   /**
    * Returns the place where the value at `path` was written.
-   * @param wrongKey a key in the map at `path`. If it is given, the result is the place of this key
+   * @param wrongKey A key in the map at `path`. If it is given, the place of that key is returned
+   *   instead.
    */
   place(this: void, path: Path, wrongKey?: string): Place | undefined
   readonly problems: readonly ConfigProblem[]
   readonly warnings: readonly string[]
 }
 
-/** The maximum size of a configuration file. Hand-written files are smaller. */
+/**
+ * The maximum size of a configuration file in characters, which is more than any handwritten file
+ * needs.
+ */
 const FILE_CHARS_MAX = 1 << 20
 /**
- * The deepest nesting that is accepted. Settings need six levels, and thousands would overflow the
- * stack.
+ * The maximum nesting depth. The settings only need six levels, and thousands of levels would overflow
+ * the stack.
  */
 const DEPTH_MAX = 64
 const ALIASES_MAX = 100
 
-/** Reads YAML or JSON. Never throws: errors are in `problems`. */
+/** Parses YAML or JSON. Never throws, because errors are returned in `problems`. */
 export function parseText(name: string, text: string): SettingsSource {
   if (text.length > FILE_CHARS_MAX)
     return invalidSource(name, `is larger than ${FILE_CHARS_MAX} characters`)
@@ -91,19 +98,22 @@ function keepVariablesAsWritten(document: Document.Parsed): void {
 }
 
 /**
- * True if the YAML is nested deeper than `DEPTH_MAX`. Uses no recursion, unlike `parseDocument`, which
- * could overflow the stack.
+ * Returns true if the YAML is nested deeper than `DEPTH_MAX`. This check doesn't use `parseDocument`,
+ * which is recursive and could overflow the stack.
  */
 function isTooDeep(text: string): boolean {
   const parser = new Parser()
   for (const lexeme of new Lexer().lex(text)) {
-    for (const _ of parser.next(lexeme)); // `next` parses only while its results are read
+    for (const _ of parser.next(lexeme)); // `next` is a generator, so it only parses as it is iterated
     if (parser.stack.length > DEPTH_MAX) return true
   }
   return false
 }
 
-/** Finds aliases and keys that could use up the memory. No setting needs them. */
+/**
+ * Returns errors for YAML constructs that could exhaust memory: cyclic aliases, too many aliases, and
+ * keys that are maps or lists. No setting needs them.
+ */
 function unsupportedNodes(document: Document.Parsed): Pick<YAMLError, 'message' | 'pos'>[] {
   const errors: Pick<YAMLError, 'message' | 'pos'>[] = []
   let aliases = 0
@@ -158,12 +168,13 @@ function findPlace(document: Document.Parsed, placeOf: PlaceOf, path: Path, wron
     underlined = pair.key as Node
     value = isNode(pair.value) ? pair.value : null
   }
-  // For a wrong text or number, underline it. For a wrong map or list, underline only its key.
+  // If the invalid value is a scalar, underline the value. If it is a map or a list, underline only its
+  // key.
   if (wrongKey === undefined && isScalar(value)) underlined = value
   return underlined?.range == null ? undefined : placeOf(underlined.range[0], underlined.range[1])
 }
 
-/** Errors in longer lines are reported without an excerpt. */
+/** Errors on lines longer than this are reported without an excerpt. */
 const EXCERPT_CHARS_MAX = 160
 
 function excerpt(name: string, text: string, lines: LineCounter, start: number, end: number): Place {
@@ -181,13 +192,16 @@ function excerpt(name: string, text: string, lines: LineCounter, start: number, 
   }
 }
 
-/** True if the line may show a secret, judged by its own text and by its parent keys, such as `env:`. */
+/**
+ * Returns true if the line may contain a secret, judging by its text and by its parent keys, such as
+ * `env:`.
+ */
 function isSecretLine(text: string, lines: LineCounter, line: number): boolean {
   let indentMin = Number.POSITIVE_INFINITY
   for (let number = line; number > 0 && indentMin > 0; number--) {
     const lineText = text.slice(lines.lineStarts[number - 1], lines.lineStarts[number])
     const indent = lineText.search(/[^\s-]/)
-    if (indent === -1 || indent >= indentMin) continue // not a key that contains the line
+    if (indent === -1 || indent >= indentMin) continue // this line isn't a parent key
     if (mayShowSecret(lineText)) return true
     indentMin = indent
   }

@@ -1,13 +1,18 @@
 import { nearest } from '../base/tools/index.ts'
 
 const SUGGESTIONS_MAX = 3
-/** A longer list of allowed keys would bury the error. */
+/**
+ * The allowed keys are only listed if there are at most this many, because a longer list would bury the
+ * error.
+ */
 const LISTED_KEYS_MAX = 12
 const WORD_CHARS_MIN = 3
 
 /**
- * Returns the advice for a key that is not among the `known` ones.
- * @returns `hint`, which is empty or such as `; did you mean "port"?`, and one line for the details of the error
+ * Returns advice for the error message about an unknown key.
+ * @param known The keys that are allowed.
+ * @returns `hint` is a suggestion such as `; did you mean "port"?`, or an empty string. `detail` is a
+ *   line to add to the error's details.
  */
 export function adviseOnKey(key: string, known: readonly string[]): { hint: string; detail: string } {
   const distinct = [...new Set(known)]
@@ -21,7 +26,10 @@ export function adviseOnKey(key: string, known: readonly string[]): { hint: stri
   }
 }
 
-/** Returns the key that was probably misspelled, or else those that have the most words in common with `key`. */
+/**
+ * Returns the known key that `key` is probably a misspelling of. If there is none, returns the known
+ * keys that have the most words in common with `key`.
+ */
 function findNearKeys(key: string, known: readonly string[]): string[] {
   const misspelled = nearest(key, known)
   if (misspelled !== undefined) return [misspelled]

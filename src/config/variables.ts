@@ -6,11 +6,12 @@ export type Variables = Readonly<Record<string, string | undefined>>
 const REFERENCE = /\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)(?:(:?[-?])([^{}]*))?\}|\{)/g
 
 /**
- * Replaces `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME-default}`, `${NAME:?message}` and `$$` in all texts
- * and keys of a value, as Compose does. But a variable without a default must not be empty: a CI system
- * gives an empty text for a secret that it lacks.
- * @param report gets each problem. `unset` is the variable's name, if its only problem is that nobody has set it
- * @param onValue is called with each value that is used
+ * Replaces `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME-default}`, `${NAME:?message}` and `$$` in
+ * all strings and keys of a value, as Compose does. Unlike in Compose, an empty variable without a
+ * default is an error, because CI systems pass an empty string for a missing secret.
+ * @param report Called with each problem. `unset` is the variable's name if the only problem is that
+ *   the variable isn't set.
+ * @param onValue Called with each variable value that is substituted.
  */
 export function substitute(
   value: unknown,
@@ -32,7 +33,8 @@ export function substitute(
     if (whole === '$$') return '$'
     const found = variables[name ?? '']
     if (found) onValue(found)
-    // Node has replaced such bytes already, so the hosts would get another value.
+    // Node has already replaced any invalid UTF-8 bytes with U+FFFD, so the hosts would receive a
+    // corrupted value.
     if (found?.includes('\uFFFD'))
       report(
         path,

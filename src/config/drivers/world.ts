@@ -24,27 +24,33 @@ import {
 } from '../../base/tools/index.ts'
 import { readEnvFile } from '../../host/supervisor/index.ts'
 
-/** The access to the host that the configuration needs: files, names and addresses. */
+/** The access to this host's files, names and addresses that is needed to load the configuration. */
 export interface ConfigWorld {
-  /** Reads a file or a pipe. @throws the system's error, or an error for a text above 4 MiB */
+  /**
+   * Reads a file or a pipe.
+   * @throws The system's error, or an error if the content is larger than 4 MiB.
+   */
   readText(path: string): string
   /**
-   * Reads a service's `env_file`, which must be a regular file. If somebody besides root could replace
-   * the file, it is read with the rights of `user`.
+   * Reads a service's `env_file`, which must be a regular file. If anyone other than root could replace
+   * the file, it is read with the permissions of `user`.
    */
   readEnvFile(path: string, user: string | undefined): string
   /**
-   * Finds a user among `users` who can modify or replace `path`.
-   * @returns that user, with the file or directory that the user can write. Undefined if there is no
-   * such user, or if the agent is not root
+   * Finds one of `users` who can modify or replace `path`.
+   * @returns The user and the file or directory that they can write to. Undefined if there is no such
+   *   user, or if the agent isn't running as root.
    */
   writerOf(path: string, users: readonly string[]): (PathEntry & { readonly user: string }) | undefined
-  /** @throws the system's error */
+  /**
+   * Returns the names of the regular files in a directory.
+   * @throws The system's error if the directory can't be read.
+   */
   listFiles(path: string): string[]
   /**
-   * Lists the folders in `path`. In each folder, reads the first line of the named `files`, if they
-   * exist.
-   * @throws the system's error if `path` itself cannot be read
+   * Lists the subdirectories of `path`, and reads the first line of each of `files` that exists in
+   * them.
+   * @throws The system's error if `path` itself can't be read.
    */
   readFolders(path: string, files: readonly string[]): Folder[]
   exists(path: string): boolean
@@ -53,37 +59,41 @@ export interface ConfigWorld {
   hostName(): string
   /** Returns the IP addresses of a network interface, or undefined if there is no such interface. */
   addressesOf(networkInterface: string): readonly string[] | undefined
-  /** Returns the addresses of this host as one text, for an error message. */
+  /** Returns this host's addresses as a single string, for use in an error message. */
   ownAddressesText(): string
-  /** Looks up a host name, as other programs of this host do. Undefined: it has no address. */
+  /**
+   * Resolves a host name in the same way as other programs on this host. Returns undefined if the name
+   * has no address.
+   */
   ipOf(hostName: string): string | undefined
   workingDirectory(): string
 }
 
 export interface Folder {
   readonly name: string
-  /** The requested files that exist in this folder, by name. */
+  /** The requested files that exist in this directory, keyed by file name. */
   readonly files: Readonly<Record<string, FileStart>>
-  /** The system's errors, for the folder and its files. */
+  /** The system errors that occurred while reading the directory and its files. */
   readonly errors: readonly string[]
 }
 
-/** The facts about a file that tell how it is run. */
+/** The properties of a file that determine how it is executed. */
 export interface FileStart {
   readonly firstLine: string
   readonly isExecutable: boolean
 }
 
 /**
- * The largest file that is read. `parseText` accepts at most 2^20 characters, with up to 4 bytes each.
+ * The maximum size of a file to read. `parseText` accepts at most 2^20 characters, and each character
+ * takes up to 4 bytes.
  */
 const TEXT_BYTES_MAX = 4 * 2 ** 20
 
 const LOOKUP_MS = 10_000
 
 /**
- * Reads a file up to `TEXT_BYTES_MAX`. Counts the bytes while it reads, because pipes and devices have
- * no size.
+ * Reads a file of at most `TEXT_BYTES_MAX` bytes. The bytes are counted while reading, because pipes
+ * and devices don't report a size.
  */
 function readText(path: string): string {
   const file = openSync(path, 'r')
@@ -126,11 +136,15 @@ function readFolders(path: string, files: readonly string[]): Folder[] {
   })
 }
 
-/** The most bytes that are read of a file's first line. It is the kernel's limit for a `#!` line. */
+/**
+ * The maximum number of bytes to read from a file's first line. This is the kernel's limit for a `#!`
+ * line.
+ */
 const LINE_BYTES_MAX = 256
 
 function readStart(path: string): FileStart {
-  const file = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK) // does not wait at a pipe
+  // Don't block if the file is a named pipe.
+  const file = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK)
   try {
     const chunk = Buffer.alloc(LINE_BYTES_MAX)
     const [firstLine = ''] = chunk.toString('utf8', 0, readSync(file, chunk)).split('\n')
