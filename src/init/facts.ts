@@ -1,28 +1,28 @@
-/** A host as `muster init` finds it, before anything is written. */
+/** The state of a host as `muster init` finds it, before anything is written. */
 export interface InitHostFacts {
   readonly name: string
-  /** Addresses under which other hosts may reach this one, the best first. */
+  /** The addresses at which other hosts may be able to reach this host, in order of preference. */
   readonly ips: readonly string[]
   /** Maps the first IPv4 address of each network interface to the name of the interface. */
   readonly interfaces?: ReadonlyMap<string, string>
-  /** The processes that listen on TCP ports. */
+  /** The process that listens on each TCP port, keyed by port number. */
   readonly ports: ReadonlyMap<number, PortHolder>
   readonly hasHaproxy: boolean
-  /** True if somebody has changed the haproxy.cfg of the package. */
+  /** True if the haproxy.cfg that the HAProxy package installed has been edited. */
   readonly hasOwnHaproxyConfig: boolean
   readonly cluster: JoinFacts | undefined
 }
 
 export interface PortHolder {
-  /** For example `nginx (pid 812)`. */
+  /** A description of the process, such as `nginx (pid 812)`. */
   readonly process: string
   /** The systemd unit of the process, for example `nginx.service`. */
   readonly unit: string | undefined
 }
 
-/** The result of asking the hosts of `--join`. */
+/** What `muster init` learned by contacting the hosts given with `--join`. */
 export interface JoinFacts {
-  /** The host that has answered. If none has, the first host of `--join`. */
+  /** The host that responded or, if none did, the first host given with `--join`. */
   readonly peer: string
   readonly state: 'open' | 'silent' | 'wrong-key' | 'needs-key'
   readonly members: readonly ClusterMember[]

@@ -1,4 +1,7 @@
-/** init: writes the first file of a host, and starts its agent. `muster init` and `muster deploy` both use it. */
+/**
+ * Writes a host's initial configuration, and starts its agent. Used by both `muster init` and
+ * `muster deploy`.
+ */
 export { joinCommand, observeCluster } from './drivers/cluster.ts'
 export { assertIsNewHost, CONFIG_FILE, configureHost, InitRefusedError } from './drivers/configure.ts'
 export { observeHost, ownIps, shellDirectory } from './drivers/host.ts'

@@ -26,7 +26,7 @@ import { musterYaml } from './muster-yaml.ts'
 import { planInit } from './plan.ts'
 import { joinCommand } from './drivers/cluster.ts'
 
-/** The files of a host with HAProxy. */
+/** The root directory of a fake host on which HAProxy is installed. */
 let root = ''
 
 beforeEach(() => {
@@ -147,7 +147,8 @@ test('a program that already listens on the port of the balancer is named', asyn
   const { port } = server.address() as AddressInfo
   const hexPort = port.toString(16).toUpperCase().padStart(4, '0')
   const sockets = readFileSync('/proc/net/tcp', 'utf8').split('\n')
-  const own = sockets.filter(line => line.includes(`:${hexPort} 00000000:`)) // others belong to other tests
+  // The other sockets belong to other tests.
+  const own = sockets.filter(line => line.includes(`:${hexPort} 00000000:`))
   write('/proc/net/tcp', `${own.join('\n')}\n`)
   const holder = `(pid ${process.pid}) is listening on port ${port}`
   await expect(configure({ ...BALANCER, listen: `:${port}` })).rejects.toThrow(holder)

@@ -3,7 +3,9 @@ import { formatAddress } from '../base/tools/index.ts'
 import { GOSSIP_PORT } from './options.ts'
 import type { Setup } from './plan.ts'
 
-/** Returns the text of `muster.yaml`, with comments for the person who will edit it. */
+/**
+ * Returns the text of the agent's configuration file, with comments for the person who will edit it.
+ */
 export function musterYaml(setup: Setup): string {
   const sections = [
     '# Configuration of the Muster agent on this host. After editing it, run muster plan and then muster apply.',
@@ -52,7 +54,7 @@ function balancerSection({ listen }: Setup): string {
 `
 }
 
-/** Writes a text as YAML, with quotes only if it needs them. */
+/** Formats a string as a YAML scalar, adding quotes only if they are needed. */
 function scalar(text: string): string {
   return stringify(text, { lineWidth: 0, blockQuote: false }).trim()
 }

@@ -3,21 +3,21 @@ export const GOSSIP_PORT = 7946
 
 /** The options of `muster init`. */
 export interface InitOptions {
-  /** True if this host takes requests, and sends them to the applications. */
+  /** True if this host should be a load balancer. */
   readonly balancer: boolean
-  /** The address where the balancer takes requests. Only `muster deploy` changes it. */
+  /** The address on which the load balancer listens. Only `muster deploy` overrides the default. */
   readonly listen: string
-  /** Hosts that run Muster already. */
+  /** The addresses of existing cluster members to join. */
   readonly join: readonly string[]
   /** The cluster key, in base64. */
   readonly key?: string | undefined
-  /** The key that only balancers have, in base64. */
+  /** The balancer key, in base64. Only load balancers have this key. */
   readonly balancerKey?: string | undefined
-  /** This host's name in the cluster. Default: the host's name. */
+  /** This host's name in the cluster. Default: the hostname. */
   readonly name?: string | undefined
-  /** This host's IP address for the other hosts. */
+  /** The IP address at which other hosts reach this host. */
   readonly bind?: string | undefined
-  /** Replaces an earlier configuration. */
+  /** If true, an existing configuration is replaced. */
   readonly force: boolean
 }
 

@@ -1,10 +1,10 @@
-/** Decides what `muster init` writes, or why it writes nothing. */
+/** Decides what `muster init` writes, or why it refuses to set up the host. */
 import { formatAddress, isLoopback, isPrivate, parseHostPort } from '../base/tools/index.ts'
 import type { InitHostFacts } from './facts.ts'
 import { GOSSIP_PORT, type InitOptions } from './options.ts'
 import type { Note, InitProblem } from './sentences.ts'
 
-/** The decision of `muster init`, before it writes anything. */
+/** What `muster init` has decided to do, before it writes anything. */
 export interface InitPlan {
   /** The reasons to refuse the setup. If there are any, nothing is written. */
   readonly problems: readonly InitProblem[]
@@ -18,16 +18,20 @@ export interface InitPlan {
 export interface Setup extends InitOptions {
   readonly bind: string
   /**
-   * The network interface that has the address `bind`. The agent uses whichever address this interface
-   * has. Undefined: the agent always uses `bind`.
+   * The network interface that has the address `bind`. If set, the agent uses whichever address the
+   * interface currently has. If undefined, the agent always uses `bind`.
    */
   readonly interface?: string | undefined
   readonly gossipPort: number
-  /** True if the cluster has a balancer, or this host becomes one. */
+  /** True if the cluster already has a load balancer, or if this host will be one. */
   readonly hasBalancer: boolean
 }
 
-/** @param newKey makes the cluster key for the first host, and the balancer key for the first balancer */
+/**
+ * Decides how to set up a host, and collects the problems that prevent the setup.
+ * @param newKey generates a key. It is called for the cluster key on the first host, and for the
+ *   balancer key on the first load balancer.
+ */
 export function planInit(options: InitOptions, host: InitHostFacts, newKey: () => string): InitPlan {
   const hadBalancer = host.cluster?.members.some(member => member.isBalancer) === true
   const isFirstBalancer = !hadBalancer && host.cluster?.state !== 'silent'
@@ -59,16 +63,14 @@ function withPort(peer: string): string {
   return parsed === undefined ? peer : formatAddress({ ip: parsed.host, port: parsed.port })
 }
 
-/**
- * Finds a free gossip port. The next higher port must be free, too, because agents also listen there.
- */
+/** Finds a free gossip port. The port after it must also be free, because agents listen on both. */
 function freeGossipPort({ ports }: InitHostFacts): number {
   let port = GOSSIP_PORT
   while (ports.has(port) || ports.has(port + 1)) port += 2
   return port
 }
 
-/** Returns the reasons why this host cannot become a balancer. */
+/** Returns the reasons why this host cannot become a load balancer. */
 export function balancerProblems(options: InitOptions, host: InitHostFacts): InitProblem[] {
   const port = portOf(options.listen)
   const holder = host.ports.get(port)
@@ -103,7 +105,9 @@ function clusterProblems(setup: Setup, host: InitHostFacts): InitProblem[] {
   return [{ code: 'name-taken', ...other, freeName }]
 }
 
-/** Suggests a free name by counting up: `web-1` becomes `web-2`, or `web-3` if `web-2` is taken, too. */
+/**
+ * Suggests a free name by counting up: `web-1` becomes `web-2`, or `web-3` if `web-2` is taken, too.
+ */
 function nextName(name: string, taken: ReadonlySet<string>): string {
   const [, stem, number] = /^(.*?)-?(\d{1,6})?$/.exec(name) ?? []
   let next = Number(number ?? 1) + 1

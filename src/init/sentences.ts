@@ -1,15 +1,15 @@
-/** The problems and notes of `muster init`: each code with its fields and its sentence. */
+/** The messages for the problems and notes that `muster init` reports, keyed by code. */
 import { ifKnown, say, shell } from '../base/tools/index.ts'
 import type { PortHolder } from './facts.ts'
 
-/** Why `muster init` writes nothing. */
+/** A reason why `muster init` refuses to set up the host. */
 export type InitProblem = MessageOf<typeof PROBLEMS>
 /** Things that the user should know after `muster init`. */
 export type Note = MessageOf<typeof NOTES>
 
 /**
- * The union of all messages in a table of sentences. A message is a `code` with the fields that its
- * sentence needs.
+ * The union of all message types in a table of sentences. Each message consists of a `code` and the
+ * fields that its sentence needs.
  */
 type MessageOf<Table> = {
   [Code in keyof Table]: { readonly code: Code } & (Table[Code] extends (fields: infer Fields) => string
@@ -71,6 +71,9 @@ const NOTES = {
     say`${peer}'s cluster has no cluster key, so anyone who can reach its gossip port can join and receive traffic. To generate a key: muster keygen`,
 }
 
-/** Ends a sentence that names the hosts which others reach at a public address. */
+/**
+ * The end of the warning about unencrypted traffic. It completes a sentence that lists the hosts that
+ * are reached at a public address.
+ */
 export const IN_CLEAR =
   'at a public address, without encryption. Anyone on the network path can read cookies, passwords and database queries. A deploy only sets up WireGuard for a new cluster. For this existing cluster, connect the hosts with a private network or a tunnel, and set cluster.bind to their addresses in that network'

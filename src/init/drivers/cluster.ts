@@ -12,10 +12,13 @@ import { decodeBase64, decodeTags } from '../../gossip/serf/index.ts'
 import type { ClusterMember, JoinFacts } from '../facts.ts'
 import { GOSSIP_PORT, type InitOptions } from '../options.ts'
 
-/** The number of the state `dead` in memberlist. The only higher state is `left`. */
+/** The numeric value of memberlist's `dead` state. The only higher value is `left`. */
 const DEAD = 2
 
-/** Asks the hosts of `--join` for the members of their cluster. Does not join the cluster. */
+/**
+ * Asks the hosts given with `--join` for the members of their cluster, without joining it. Returns
+ * undefined if `--join` wasn't used.
+ */
 export async function observeCluster({ join, key }: InitOptions) {
   const [first] = join
   if (first === undefined) return undefined
@@ -26,17 +29,21 @@ export async function observeCluster({ join, key }: InitOptions) {
   return { peer: first, state: 'silent', members: [] } as const
 }
 
-/** A member of the cluster, and what the next host needs to join it. */
+/**
+ * The address and keys of an existing member, which another host needs in order to join the cluster.
+ */
 interface Invitation extends Pick<InitOptions, 'balancer' | 'join' | 'key' | 'balancerKey'> {
   readonly bind: string
   readonly gossipPort: number
 }
 
 /**
- * Returns the `muster init` command for the next host. It names two hosts if two are known, so that it
- * finds the cluster while one is down. The keys come from the shell's built-in `echo`, so `ps` does not
- * show them. Only the command for a balancer has the balancer key.
- * @param sudo the prefix of the command: `sudo ` or an empty text
+ * Returns the `muster init` command that adds another host to the cluster.
+ *
+ * The command lists two members if two are known, so that it works even while one of them is down. The
+ * keys are piped in with the shell's built-in `echo`, so that they don't show up in `ps`. The balancer
+ * key is only included for a load balancer.
+ * @param sudo the prefix for the command, either `sudo ` or an empty string
  */
 export function joinCommand(invitation: Invitation, sudo = ''): string {
   const { balancer, bind, gossipPort, join, key, balancerKey } = invitation
@@ -50,7 +57,7 @@ export function joinCommand(invitation: Invitation, sudo = ''): string {
   return `echo ${keys.map(quote).join(' ')} | ${command}`
 }
 
-/** Returns undefined if the host does not answer. */
+/** Asks one host for the members of its cluster. Returns undefined if the host doesn't respond. */
 async function askPeer(peer: string, key: string | undefined): Promise<JoinFacts | undefined> {
   const { host, port } = parseHostPort(peer, GOSSIP_PORT) ?? { host: peer, port: GOSSIP_PORT }
   try {
@@ -65,7 +72,7 @@ async function askPeer(peer: string, key: string | undefined): Promise<JoinFacts
 }
 
 function toMember({ name, addr, meta, state }: PushPullNode): ClusterMember[] {
-  if (state >= DEAD) return [] // its name is free
+  if (state >= DEAD) return [] // Skip failed and departed members, because their names can be reused.
   const isBalancer = hasBalancerRole(decodeTags(meta).tags)
   return [{ name, ip: ipFromBytes(addr) ?? '', isBalancer }]
 }

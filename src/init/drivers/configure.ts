@@ -9,7 +9,7 @@ import type { InitOptions } from '../options.ts'
 import { type InitPlan, planInit } from '../plan.ts'
 import { type InitProblem, sentenceFor } from '../sentences.ts'
 
-/** This host cannot be set up as asked. Nothing was written. */
+/** This host cannot be set up as requested. Nothing was written. */
 export class InitRefusedError extends MusterError {
   readonly code = 'INIT_REFUSED'
   readonly problems: readonly InitProblem[]
@@ -24,9 +24,9 @@ export class InitRefusedError extends MusterError {
 export const CONFIG_FILE = '/etc/muster/muster.yaml'
 
 /**
- * Checks that this host has neither a configuration nor a running agent.
- * @param force true accepts an existing configuration. A running agent is still refused
- * @throws InitRefusedError if this host was set up before
+ * Throws if this host already has a configuration or a running agent.
+ * @param force if true, an existing configuration is accepted, but a running agent still isn't
+ * @throws InitRefusedError if this host has already been set up
  */
 export async function assertIsNewHost(force: boolean, root = '/'): Promise<void> {
   if (existsSync(join(root, CONFIG_FILE)) && !force)
@@ -38,9 +38,10 @@ export async function assertIsNewHost(force: boolean, root = '/'): Promise<void>
 }
 
 /**
- * Writes `muster.yaml`.
- * @param root the root of the file system. It is `/`, except in tests
- * @throws InitRefusedError, or ConfigError if a value is invalid. Then nothing was written
+ * Inspects this host and writes the agent's configuration to `/etc/muster/muster.yaml`. An existing
+ * file is kept as `muster.yaml.old`.
+ * @param root the root of the file system, which is `/` except in tests
+ * @throws InitRefusedError, or ConfigError if a value is invalid. In both cases, nothing was written.
  */
 export async function configureHost(
   options: InitOptions,
@@ -54,11 +55,14 @@ export async function configureHost(
   const path = join(root, CONFIG_FILE)
   await makeDirectory(dirname(path))
   if (existsSync(path)) renameSync(path, `${path}.old`)
-  await writeFileAtomic(path, text, 0o600) // it has the keys
+  await writeFileAtomic(path, text, 0o600) // Only the owner may read the file, because it contains the keys.
   return { setup, notes: notes.map(sentenceFor) }
 }
 
-/** @throws ConfigError if a value is invalid, for example the key */
+/**
+ * Validates the text of a configuration file.
+ * @throws ConfigError if a value, such as the cluster key, is invalid
+ */
 function checkConfig(text: string): void {
   const files = [{ kind: 'file', path: `${CONFIG_FILE}.new` }] as const
   loadConfig({ files, textOf: () => text })

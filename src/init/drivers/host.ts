@@ -32,14 +32,18 @@ export async function observeHost(options: InitOptions, root = '/'): Promise<Ini
   }
 }
 
-/** Interfaces of container engines and virtual machines, and the tunnel of `muster deploy`. A stranger does not reach them. */
+/**
+ * Matches the network interfaces of containers and virtual machines, and the tunnel that
+ * `muster deploy` sets up. These can't be reached from outside.
+ */
 const INNER_INTERFACE = /^(docker|br-|veth|virbr|lxc|cni|podman|muster$)/
 /** An address that is reserved for documentation (RFC 5737). It is used to find the default route. */
 const ANYWHERE = '192.0.2.1'
 
 /**
- * Returns this host's IP addresses, the best first. The best is the source address of the route to
- * `peer`. Without a `peer`, private addresses come first, because the internet cannot reach them.
+ * Returns this host's IP addresses in order of preference. The first is the source address of the route
+ * to `peer`. Without a `peer`, private addresses come first, because they can't be reached from the
+ * internet.
  */
 export async function ownIps(peer?: string): Promise<string[]> {
   const peerHost = peer === undefined ? undefined : parseHostPort(peer, 0)?.host
@@ -85,7 +89,10 @@ function observePorts(root: string): Map<number, PortHolder> {
   return ports
 }
 
-/** True if haproxy.cfg differs from the checksum that dpkg has stored. False on systems without dpkg. */
+/**
+ * Returns true if haproxy.cfg was edited since it was installed, according to the checksum that dpkg
+ * stored. Always false on systems without dpkg.
+ */
 async function isHaproxyConfigChanged(root: string): Promise<boolean> {
   const database = join(root, 'var/lib/dpkg')
   const query = ['--admindir', database, '-W', '-f', '${Conffiles}', 'haproxy']
@@ -108,8 +115,8 @@ function readText(path: string): string {
 }
 
 /**
- * Returns the working directory as the shell shows it, without resolving symlinks. A later deploy may
- * point a link such as `current` elsewhere.
+ * Returns the working directory as the shell shows it, without resolving symlinks. Symlinks are kept
+ * because a later deploy may point a link such as `current` at a different directory.
  */
 export function shellDirectory(): string {
   const named = process.env['PWD'] ?? ''

@@ -6,7 +6,7 @@ import { delimiter, join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { stopIdleHaproxy } from './idle-haproxy.ts'
 
-/** The haproxy.cfg of the Debian package has the same sections. */
+/** The `haproxy.cfg` in Debian's package has the same sections. */
 const DEFAULT = 'global\n  stats timeout 30s\n\ndefaults\n  mode http\n  timeout client 5s\n'
 
 test('muster init stops the haproxy.service of the package, but none that serves something', async () => {
@@ -20,7 +20,7 @@ test('muster init stops the haproxy.service of the package, but none that serves
   })
   vi.stubEnv('PATH', [directory, process.env['PATH'], '/usr/sbin'].join(delimiter))
 
-  /** Starts HAProxy as systemd does. @returns whether `muster init` has stopped it */
+  /** Starts HAProxy the way systemd does, and returns whether `muster init` stops it. */
   const isStopped = async (text: string) => {
     writeFileSync(config, text)
     rmSync(master, { force: true })

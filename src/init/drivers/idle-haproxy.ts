@@ -5,8 +5,8 @@ import { listeningPorts, systemctl } from '../../base/tools/index.ts'
 import { parseStructure } from '../../balancer/haproxy/index.ts'
 
 /**
- * Stops and disables `haproxy.service` if it is idle. The HAProxy package starts that unit without any
- * frontend. Does nothing if that HAProxy might serve traffic.
+ * Stops and disables `haproxy.service` if it is idle, as it is when the HAProxy package starts it
+ * without any frontends. Does nothing if that HAProxy might be serving traffic.
  * @returns true if the unit was stopped
  */
 export async function stopIdleHaproxy(): Promise<boolean> {
@@ -18,16 +18,20 @@ export async function stopIdleHaproxy(): Promise<boolean> {
   )
 }
 
-/** True if the process has no TCP port, and its files have no section that could serve anything. */
+/**
+ * Returns true if the HAProxy process listens on no TCP port, and its configuration has only `global`
+ * and `defaults` sections.
+ */
 function isIdle(pid: number): boolean {
   if (listeningPorts(pid)?.length !== 0) return false
   try {
     const args = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0')
-    // /etc/default/haproxy can name other files than /etc/haproxy/haproxy.cfg.
+    // Take the configuration files from the command line, because /etc/default/haproxy can specify
+    // files other than /etc/haproxy/haproxy.cfg.
     const files = args.filter((_, index) => args[index - 1] === '-f')
     const sections = files.flatMap(path => parseStructure(readFileSync(path, 'utf8')))
     return sections.length > 0 && sections.every(({ title }) => /^(global|defaults)\b/.test(title))
   } catch {
-    return false // for example, `-f` names a directory
+    return false // Reading fails if, for example, `-f` names a directory.
   }
 }

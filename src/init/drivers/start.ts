@@ -2,7 +2,7 @@ import { apiRequest } from '../../cluster/api/index.ts'
 import { MusterError, poll } from '../../base/tools/index.ts'
 import { isBalancer } from '../../cluster/tags/tags.ts'
 
-/** The agent was started, but has not become ready in time. systemd keeps it running. */
+/** The agent was started, but didn't become ready in time. systemd keeps it running. */
 export class StartTimeoutError extends MusterError {
   readonly code = 'INIT_START_TIMEOUT'
 }
@@ -11,8 +11,8 @@ const WAIT_MS_MAX = 60_000
 const POLL_MS = 200
 
 /**
- * Waits until the agent is up.
- * @param hasBalancer if true, also waits until the agent sees an alive balancer
+ * Waits up to 60 seconds for the agent to respond on its socket.
+ * @param hasBalancer if true, also waits until the agent sees a live load balancer
  * @throws StartTimeoutError
  */
 export async function waitForStart(socket: string, hasBalancer: boolean): Promise<void> {
