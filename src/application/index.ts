@@ -1,6 +1,7 @@
 /**
- * application: knows what an application is. `file/` reads its `muster.yaml`, `release/` makes each host's
- * part of a release, and `detect/` reads what its repository declares. All of it is pure.
+ * The application module models an application. `file/` parses its `muster.yaml`, `release/` builds
+ * each host's part of a release, and `detect/` inspects its repository to propose a configuration. The
+ * whole module is pure, so it does no I/O.
  */
 export {
   type Docker,

@@ -1,4 +1,7 @@
-/** The variables and secrets of a Compose file. None comes from the shell, and no published one goes live unasked. */
+/**
+ * Converts the environment variables and secrets of a Compose file. No value is taken from the user's
+ * shell, and no secret that is committed to the repository is used in production without asking.
+ */
 import { textsIn } from '../file/file.ts'
 import { backendOf, type ComposeService, type Model, unescaped } from './compose-model.ts'
 import type { Draft, Question } from './draft.ts'
@@ -20,9 +23,11 @@ const DATABASE_PASSWORD =
   /(DB|DATABASE|DATASOURCE|POSTGRES|^PG(?!ADMIN)|MYSQL|MONGO|REDIS|RABBITMQ|^SA_|SQL)[\w.-]*(PASS(WORD|WD)?|PW)$/i
 
 /**
- * Returns the file of variables that Compose gets in place of `.env`. A secret's value is its `${NAME}` in `.env.muster`.
- * @param written the model in which no variable is replaced
- * @param required the variables on which Compose insists, also for a service that is left out
+ * Returns the contents of the environment file that Compose reads instead of `.env`. Each secret is
+ * given as a `${NAME}` reference to `.env.muster`.
+ * @param written The Compose model before any variables are interpolated.
+ * @param required The variables that Compose requires, including those of services that won't be
+ *   deployed.
  */
 export async function envFileFor(
   project: Project,
@@ -50,7 +55,8 @@ export async function envFileFor(
       ? declared[name]
       : { value: sign === '-' ? word : '', isRequired: sign === '?' }
     const { value, isPrivate, isRequired } = variable
-    // `envsOf` replaces a published password of a database, in all places at once.
+    // Only generate a database password here if it is empty. `envsOf` later replaces a committed
+    // password everywhere that it is used.
     if (DATABASE_PASSWORD.test(name) && !isPrivate) {
       if (value === '') decided[name] = draft.newSecret(name)
     } else if (value !== '') {
@@ -72,7 +78,8 @@ export async function envFileFor(
     ...required.flatMap(name => (declared[name]?.value ? [] : [[name, '1'] as const])),
     ...chosen,
   ])
-  // Compose reads the other lines itself, and they can use these values.
+  // Append the original environment files for Compose to parse, because their values can refer to the
+  // values above. Overridden variables and `COMPOSE_` settings are disabled by renaming them.
   const others = draft.laptop.files
     .text(...draft.laptop.files.list().filter(file => EXAMPLE_FILE.test(file)), '.env')
     .replace(/(?<!\$\{)\b\w+(?=\s*[=:])/g, name =>
@@ -84,12 +91,18 @@ export async function envFileFor(
   return [...lines, others].join('\n')
 }
 
-/** Matches the secrets that `envFileFor` has put into the model. Its group is the name. */
+/**
+ * Returns a pattern that matches the secret references that `envFileFor` put into the model. The
+ * capture group is the secret's name.
+ */
 export function secretsPatternOf(draft: Draft): RegExp {
   return new RegExp(`\\$\\$?\\{(${Object.keys(draft.secrets).join('|')})\\}`, 'g')
 }
 
-/** Returns `env` of each service. @param written has the `env_file` of each */
+/**
+ * Returns the `env` setting of each service, keyed by service name.
+ * @param written The Compose model before interpolation, which still has each service's `env_file`.
+ */
 export async function envsOf(
   project: Project,
   services: Record<string, ComposeService>,
@@ -129,7 +142,7 @@ export async function envsOf(
   const everyVariable = Object.values(all).flatMap(variables => Object.entries(variables))
   for (const [name, variables] of Object.entries(all)) {
     const decided = Object.entries(variables).flatMap(([key, { value, isPrivate }]) => {
-      // Services that share a key must get the same new one.
+      // Services that share a secret key must all get the same newly generated key.
       const isKey = (each: string) =>
         value !== '' && !isPrivate && OWN_SECRET.test(each) && isSecret(each, value)
       if (isKey(key))
@@ -164,7 +177,10 @@ function passwordIn(name: string, value: string): string | undefined {
   return DATABASE_PASSWORD.test(name) && isSecret(name, value) ? value : URL_PASSWORD.exec(value)?.[0]
 }
 
-/** Maps each password of a database to the text that replaces it. A client may have it in a place that Muster cannot change. */
+/**
+ * Maps each database password to the secret reference that replaces it. Asks before generating a new
+ * password, because a client may also store the old one somewhere that Muster can't change.
+ */
 async function passwordsOf(
   services: Record<string, ComposeService>,
   all: Record<string, Variables>,
@@ -199,7 +215,8 @@ async function passwordsOf(
         commands.includes(before + password),
       ) || uses.some(use => use.password !== password && use.value.includes(`=${password}`))
     const isKnown = sides.size === 2 && !isElsewhere
-    // The clients have a password of their own.
+    // A root password is probably unused if the service also defines a different password for its
+    // clients.
     const isUnused =
       /ROOT/.test(name) &&
       !isElsewhere &&
@@ -222,7 +239,10 @@ function renewalOf(place: string, isLikely: boolean): Question {
   }
 }
 
-/** Returns the names by which Compose also finds a service. Muster has only the service's own. */
+/**
+ * Returns the other hostnames under which Compose makes a service reachable. In Muster, a service is
+ * only reachable by its name.
+ */
 export function aliasesOf(
   name: string,
   { container_name, hostname, networks = {} }: ComposeService,
@@ -234,6 +254,7 @@ export function aliasesOf(
   ]).filter(alias => alias !== name)
 }
 
+/** Replaces any service alias that is used as a hostname in `value` with the name of the service. */
 function withServiceNames(
   key: string,
   value: string,
@@ -248,7 +269,10 @@ function withServiceNames(
   )
 }
 
-/** Returns the value of an entry of `secrets`. */
+/**
+ * Returns the `muster.yaml` value for an entry in the Compose file's `secrets` section. The secret is
+ * copied, generated or requested from the user.
+ */
 export async function secretOf(
   name: string,
   { secrets, services = {} }: Model,

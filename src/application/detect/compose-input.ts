@@ -1,7 +1,10 @@
 /**
- * Makes the input of `docker compose config`. Compose would follow `include`, `extends.file` and `label_file` to any
- * file on the client, and to servers, so these keys are refused. Compose gets a copy that is written from the parsed
- * file, because its own parser could find a key where ours sees none, for example in a comment that contains U+2028.
+ * Prepares the input for `docker compose config`. The keys `include`, `extends.file` and `label_file`
+ * are rejected, because they could make Compose read any file on the user's machine or contact remote
+ * servers.
+ *
+ * Compose gets a copy that is generated from the parsed file instead of the original. Otherwise, its
+ * parser could find a key where ours sees none, for example in a comment that contains U+2028.
  */
 import { type Document, isAlias, isMap, isScalar, isSeq, type Pair, parseAllDocuments } from 'yaml'
 import { UsageError } from '../../base/tools/index.ts'
@@ -9,7 +12,10 @@ import type { ComposeFile } from './draft.ts'
 import type { Project } from './project.ts'
 
 const COMPOSE_TAGS = ['!reset', '!override']
-/** Matches the unquoted scalars that need not be strings: numbers, booleans, null and the merge key. */
+/**
+ * Matches unquoted scalars that YAML may read as something other than a string: numbers, booleans, null
+ * and the merge key.
+ */
 const TYPED_SCALAR = /^([\w.+~-]*\w|~|<<)$/
 
 interface Source {
@@ -19,9 +25,10 @@ interface Source {
 }
 
 /**
- * Returns a copy of a Compose file with one line of ASCII for each YAML document, and without aliases or comments.
- * @param omittedKey a key to leave out wherever it occurs
- * @throws UsageError if the file is invalid, or would make Compose read another file
+ * Returns a normalized copy of a Compose file, in which each YAML document is a single line of ASCII
+ * without aliases or comments.
+ * @param omittedKey A key to leave out wherever it occurs.
+ * @throws UsageError if the file is invalid, or would make Compose read another file.
  */
 export function copyComposeFile(project: Project, name: string, omittedKey?: string): ComposeFile {
   const documents = parseAllDocuments(project.text(name), { schema: 'failsafe' })
@@ -47,7 +54,10 @@ function writeNode(written: unknown, source: Source): string {
   return tag + (keepsType ? text || 'null' : quote(text))
 }
 
-/** Keys are refused at any depth, because a merge key can move them to where they take effect. */
+/**
+ * Serializes one key and its value. Forbidden keys are rejected at any depth, because a YAML merge key
+ * could move them to a place where they take effect.
+ */
 function writePair({ key, value }: Pair, source: Source): string[] {
   const keyText = textOf(key, source)
   if (keyText === undefined) throw new UsageError(`${source.name} has a key that is not a string`)

@@ -1,4 +1,7 @@
-/** The output of `docker compose config`. A `$` in its texts is doubled, as in `env` of an application's file. */
+/**
+ * Types for the output of `docker compose config`. In its strings, a literal `$` is written as `$$`,
+ * just as in the `env` setting of `muster.yaml`.
+ */
 
 export interface Model {
   readonly services?: Record<string, ComposeService>
@@ -45,7 +48,10 @@ export interface ComposeService {
   readonly networks?: Record<string, { aliases?: string[] } | null>
 }
 
-/** Images that take no requests from browsers, with their ports, and the usual folders of their data. */
+/**
+ * Images of databases and other backend services that browsers don't connect to, each with its port and
+ * its usual data directory.
+ */
 const BACKENDS: readonly { image: RegExp; port: number; folder?: string }[] = [
   {
     image: /^(postgres|postgis|pgvector|timescaledb):(pg)?(9|1[0-7])/,
@@ -66,6 +72,10 @@ const BACKENDS: readonly { image: RegExp; port: number; folder?: string }[] = [
   { image: /^elasticsearch(:|$)/, port: 9200, folder: '/usr/share/elasticsearch/data' },
 ]
 
+/**
+ * Returns the entry in `BACKENDS` for the service's image, or undefined if the image isn't a known
+ * database, cache or queue.
+ */
 export function backendOf({ image = '' }: ComposeService): (typeof BACKENDS)[number] | undefined {
   return BACKENDS.find(backend => backend.image.test(image.replace(/.*\/|@.*/g, '')))
 }

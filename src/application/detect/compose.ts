@@ -1,4 +1,7 @@
-/** Turns the output of `docker compose config` into services. Each of its keys is honoured, or named. */
+/**
+ * Converts the output of `docker compose config` to Muster services. Every Compose key is either
+ * supported or reported to the user as left out.
+ */
 import { posix } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { joinNames, messageOf, shellQuote, UsageError } from '../../base/tools/index.ts'
@@ -13,22 +16,28 @@ import { askDomains } from './parts.ts'
 import type { Project } from './project.ts'
 import { productionValueOf } from './variables.ts'
 
-/** Matches the command of a server for development. */
+/** Matches commands that start a development server. */
 export const DEVELOPMENT =
   /\b(run\W+dev|(yarn|pnpm|next|nuxt|astro)\W+dev|ng\W+serve|runserver|nodemon)\b|--reload\b/
 const TOOLS =
   /adminer|pgadmin|phpmyadmin|mailhog|mailpit|mailcatcher|maildev|mongo-express|redis-?(commander|insight)/
-/** Muster does the work of these. */
+/** Matches the images of proxies and related tools whose job Muster does itself. */
 const PROXIES = /(^|\/)(traefik|nginx-proxy|acme-companion|certbot|caddy-docker-proxy|watchtower)(:|$)/
 const NOT_HTTP = [22, 25, 53, 443, 465, 587, 993, 1433, 2222, 8443, 9092, 9229, 9230, 25565]
-/** The keys that other functions read, or whose purpose Muster meets by itself. */
+/**
+ * Matches the Compose keys that aren't reported as left out, either because other functions convert
+ * them or because Muster doesn't need them.
+ */
 const COVERED =
   /^(x-.*|environment|env_file|ports|expose|volumes|secrets|configs|depends_on|container_name|hostname|networks|tty|stdin_open|logging|develop)$/
-/** A service works without these. */
+/**
+ * Matches unsupported Compose keys that a service can work without, so they get a note instead of a
+ * warning.
+ */
 const HARMLESS =
   /^(init|platform|shm_size|tmpfs|ulimits|read_only|cap_drop|security_opt|mem_reservation|healthcheck\..*|build\.cache.*|deploy\..*)$/
 
-/** One service, while it is read. */
+/** A Compose service that is being converted, together with the context needed to convert it. */
 interface Reading {
   readonly name: string
   readonly keys: ComposeService
@@ -36,7 +45,10 @@ interface Reading {
   readonly draft: Draft
 }
 
-/** Returns the sets of Compose files that have an application. @param isNeeded true if nothing else can be deployed */
+/**
+ * Returns each combination of Compose files that defines an application.
+ * @param isNeeded True if the repository has nothing else that could be deployed.
+ */
 export async function composeSourcesOf(project: Project, isNeeded: boolean, draft: Draft) {
   const all = project
     .list()
@@ -67,7 +79,8 @@ export async function composeSourcesOf(project: Project, isNeeded: boolean, draf
       if (isNeeded && name === (base ?? all[0])) throw cause
       draft.notes.add(`${name} is not used, because ${messageOf(cause)}`)
     }
-  // Compose always merges the override. Only one for development may stay away.
+  // Compose always merges the override file, so don't offer the base file alone unless the override is
+  // only for development.
   const isMerged = sources.some(
     ({ files, isForDevelopment }) => files[1]?.includes('override') && !isForDevelopment,
   )
@@ -101,7 +114,10 @@ function dockerfileOf({
   return posix.join(context, dockerfile)
 }
 
-/** Returns the model in which no variable is replaced. Only its names can be trusted. */
+/**
+ * Returns the Compose model without interpolating variables. Its keys are reliable, but its values may
+ * still contain variables.
+ */
 async function writtenModelOf(
   files: readonly string[],
   project: Project,
@@ -112,7 +128,10 @@ async function writtenModelOf(
   return (await laptop.docker.compose(files.map(file => copyComposeFile(project, file)))) as Model
 }
 
-/** @throws UsageError */
+/**
+ * Converts the services in the Compose files and adds them to the draft.
+ * @throws UsageError
+ */
 export async function addCompose(
   project: Project,
   files: readonly string[],
@@ -127,7 +146,8 @@ export async function addCompose(
       .join()
       .match(/(?<=\$\{)\w+(?=:?\?)/g) ?? []
   const envFile = await envFileFor(project, { ...whole, services: only(whole) }, required, draft)
-  // Compose would stop at an `env_file` that has only its example, and read one that is anywhere on this computer.
+  // Remove `env_file` from the copies. Compose would fail if only an example of the file exists, and it
+  // would read the file from anywhere on the user's machine.
   const copies = files.map(file => copyComposeFile(project, file, 'env_file'))
   const model = (await (draft.laptop.docker as Docker).compose(copies, envFile)) as Model
   const services = only(model)
@@ -249,7 +269,8 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
     await draft.warn(
       `The command of ${name} seems to contain a secret, which is visible to anyone who can read the repository.`,
     )
-  // Only `env` has secrets. So a shell puts them into a command.
+  // Secrets can only be passed through `env`, so a command that contains one must run in a shell that
+  // expands the variable.
   const lineOf = (words: readonly string[]) =>
     words
       .map(
@@ -278,7 +299,7 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
       ),
     )
   return {
-    // Compose takes `image` as the name of what it builds.
+    // If a service has `build`, Compose only uses `image` as the name of the built image.
     image: build ? undefined : image,
     build: build && {
       dockerfile: dockerfileOf(build),
@@ -312,7 +333,7 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
   }
 }
 
-/** Returns `volumes` and `secrets`. */
+/** Converts a service's mounts, secrets and configs to the `volumes` and `secrets` settings. */
 async function filesOf(reading: Reading, model: Model): Promise<Service> {
   const { name, keys, project, draft } = reading
   const volumes: string[] = []
@@ -328,7 +349,8 @@ async function filesOf(reading: Reading, model: Model): Promise<Service> {
       )
     else secrets[target] = content.replace(secretsPatternOf(draft), '${$1}')
   }
-  // Compose keeps the image's own volumes, too. With a name, they are backed up.
+  // Compose also preserves the volumes that the image declares. Give each of them a name, so that it is
+  // backed up.
   const { volumes: own, config } = await imageFor(reading)
   const { folder } = backendOf(keys) ?? {}
   const lacksVolume = own.length === 0 && volumes.every(volume => parseMount(volume).isReadOnly)
@@ -349,7 +371,8 @@ function imageFor({ keys: { image, build }, project, draft }: Reading) {
 async function volumeOf(mount: Mount, { name, keys, project, draft }: Reading): Promise<string[]> {
   const { type, source, target, read_only: isReadOnly } = mount
   const mode = isReadOnly ? ':ro' : ''
-  // A volume without a name often only hides a folder of the mounted code.
+  // An anonymous volume often only exists to shield a directory such as `node_modules` from a bind
+  // mount of the code, so it isn't needed.
   if (source === undefined)
     return type === 'tmpfs' || /\/(node_modules|vendor|\.?venv|\.next)\/?$/.test(target)
       ? []
@@ -402,7 +425,10 @@ async function volumeOf(mount: Mount, { name, keys, project, draft }: Reading): 
   return answer === 'none' ? [] : [`${draft.volumeFor(source)}:${target}${mode}`]
 }
 
-/** A service that must end before another starts becomes the `pre_deploy` of that one. */
+/**
+ * Converts each service that must finish before another one starts into the `pre_deploy` command of
+ * that other service. Warns about one-off services that can't be converted.
+ */
 async function addJobs(readings: readonly Reading[]): Promise<void> {
   for (const {
     name,
@@ -438,7 +464,10 @@ async function addJobs(readings: readonly Reading[]): Promise<void> {
   }
 }
 
-/** Only what the user has chosen is public. Compose would also open a database to everybody. */
+/**
+ * Sets up the services' domains, ports and networking. Only the services that the user chooses become
+ * public, whereas Compose would expose every published port, including a database's.
+ */
 async function connect(readings: readonly Reading[], draft: Draft): Promise<void> {
   const entrances = await entrancesOf(readings.filter(({ keys }) => !backendOf(keys)))
   const answer = await draft.ask(
@@ -490,7 +519,7 @@ async function connect(readings: readonly Reading[], draft: Draft): Promise<void
   )
 }
 
-/** Returns each `SERVICE:PORT` that may take requests from browsers, the most likely first. */
+/** Returns each `SERVICE:PORT` that might serve requests from browsers, with the most likely first. */
 async function entrancesOf(readings: readonly Reading[]): Promise<string[]> {
   const all: { entrance: string; rank: number }[] = []
   const add = (name: string, port: number, rank: number) => {

@@ -1,4 +1,7 @@
-/** Chooses an application's database and Redis, and leads its variables there. */
+/**
+ * Chooses the database and Redis server for an application, and points its environment variables at
+ * them.
+ */
 import type { Draft } from './draft.ts'
 import type { DatabaseKind, Part } from './plan.ts'
 import { go, ruby } from './languages.ts'
@@ -19,7 +22,10 @@ const DRIVERS = {
   file: /sqlite|^(@libsql\/client|h2|b?bolt|badger|lowdb|nedb|tinydb|sql\.js)$/,
   elsewhere: /mongo|^motor$/,
 }
-/** These use the SQLite of Python itself, unless there is a driver. */
+/**
+ * Matches Python database libraries that fall back to Python's built-in SQLite unless a database driver
+ * is installed.
+ */
 const MAPPERS = /sqlalchemy|^(django|sqlmodel|peewee|tortoise-orm|cs50)$/
 
 const SERVERS = {
@@ -42,7 +48,10 @@ const SERVERS = {
   },
 }
 
-/** Returns the database that an address or the name of a driver means. */
+/**
+ * Returns the kind of database that a connection URL or driver name refers to, or undefined if it isn't
+ * recognized.
+ */
 export function kindIn(text: string): DatabaseKind | undefined {
   const word =
     /^(?:jdbc:|django\.db\.backends\.|heroku-|better-)?([a-z]+)/i.exec(text)?.[1]?.toLowerCase() ?? ''
@@ -52,7 +61,10 @@ export function kindIn(text: string): DatabaseKind | undefined {
   return word.startsWith('mongo') ? 'elsewhere' : undefined
 }
 
-/** Returns what a variable says about the database, such as `HOST`, `URL` or `TYPE`. */
+/**
+ * Returns which database setting an environment variable holds, judging by its name: for example
+ * `HOST`, `URL` or `TYPE`. Returns undefined if the variable isn't about the main database.
+ */
 export function fieldOf(name: string): string | undefined {
   const field =
     /(?:^|_)(?:DB|DATABASE|DATASOURCE|POSTGRES(?:QL)?|PG|MYSQL|MARIADB|MONGO(?:DB)?|SQL)_?(HOST(?:NAME)?|SERVER|PORT|USER(?:NAME)?|PASS(?:WORD)?|NAME|DB|DATABASE|UR[LI]|DSN|CONNECTION(?:_STRING)?|CLIENT|TYPE|DIALECT|DRIVER|ENGINE)$/.exec(
@@ -74,7 +86,11 @@ function isAddress(name: string): boolean {
   return ['URL', 'HOST'].includes(fieldOf(name) ?? '')
 }
 
-/** A driver alone declares no server: the application may only look at those of other people. */
+/**
+ * Decides which kind of database a service needs, and asks the user if the repository doesn't make it
+ * clear. A driver alone doesn't prove that the application needs its own database server, because it
+ * may only connect to other people's databases.
+ */
 export async function chooseDatabase(
   service: string,
   part: Part,
@@ -96,11 +112,12 @@ export async function chooseDatabase(
   const drivers = Object.entries(DRIVERS).flatMap(([kind, pattern]) =>
     libraries.some(name => pattern.test(name)) ? kind : [],
   )
-  // An example can name a server for which the application has no driver.
+  // Ignore a database server that an example file mentions if the application has no driver for it.
   for (const kind of ['postgres', 'mysql'] as const)
     if (plan.database === undefined && drivers.length > 0 && !drivers.includes(kind))
       declared.delete(kind)
-  // Moving it to a file can break the application, for example because Spring runs schema.sql only in memory.
+  // Don't move an in-memory database to a file, because that can break the application. For example,
+  // Spring only runs `schema.sql` for in-memory databases.
   if (plan.isInMemory && named.every(({ value }) => kindIn(value) === undefined))
     return await chooseInPlaceOfMemory(service, drivers, draft)
   const hasFile =
@@ -118,7 +135,11 @@ export async function chooseDatabase(
   )) as DatabaseKind
 }
 
-/** Offers the servers for which the application has a driver. @returns `none` if the database stays in memory */
+/**
+ * Offers to replace an in-memory database with one of the database servers for which the application
+ * has a driver.
+ * @returns `none` if the database stays in memory.
+ */
 async function chooseInPlaceOfMemory(
   service: string,
   drivers: readonly string[],
@@ -136,7 +157,10 @@ async function chooseInPlaceOfMemory(
   return kind
 }
 
-/** Adds the server of a database. @returns the values of the variables that are about it */
+/**
+ * Adds a database service to the draft if `kind` is PostgreSQL or MySQL.
+ * @returns the values for the application's database environment variables.
+ */
 export async function addDatabase(
   kind: DatabaseKind,
   part: Part,
@@ -185,13 +209,22 @@ export async function addDatabase(
   return env
 }
 
-/** An application can have the addresses of several databases. Those that name another kind keep their values. */
+/**
+ * Returns the environment variables that configure the chosen database. An application may have
+ * settings for several databases, so variables that name another kind are left out and keep their
+ * values.
+ */
 function variablesOfDatabase(kind: DatabaseKind, variables: Variables) {
   const isOther = (name: string) => kind in SERVERS && (kindIn(name) ?? kind) !== kind
   return Object.entries(variables).filter(([name]) => fieldOf(name) !== undefined && !isOther(name))
 }
 
-/** Each driver has its own form of an address. The declared one shows it best. */
+/**
+ * Builds the database connection URL. The format depends on the driver, so the scheme is copied from
+ * the repository's `example` URL where possible.
+ * @param user The credentials, as `user:password`.
+ * @param address The server, as `host:port`.
+ */
 function urlOf(
   kind: keyof typeof SERVERS,
   example: string,
@@ -213,7 +246,11 @@ function urlOf(
   return `${declared ?? (driver ? `${plain}+${driver}` : plain)}://${user}@${address}/app`
 }
 
-/** @returns the values of the variables that are about Redis */
+/**
+ * Adds a Redis service to the draft if the application needs one.
+ * @returns the values for the application's Redis environment variables, or an empty object if no
+ *   service was added.
+ */
 export async function addRedis(
   service: string,
   part: Part,

@@ -1,6 +1,7 @@
 /**
- * The row of Django. Its settings are a program, so nobody can read from their text what they will be.
- * A small module is put over them instead, and Django itself checks the result.
+ * Detects Django projects. Django's settings are Python code, so their values can't be determined by
+ * reading the files. Instead, Muster generates a small settings module that overrides them, and lets
+ * Django check the result.
  */
 import { posix } from 'node:path'
 import type { Draft, Service } from './draft.ts'
@@ -8,7 +9,10 @@ import type { Needs, Plan } from './plan.ts'
 import { celeryOf, GUNICORN, python } from './languages.ts'
 import type { Project } from './project.ts'
 
-/** Fails with Django's own words if SECRET_KEY is weak, DEBUG is on, or ALLOWED_HOSTS is empty. */
+/**
+ * A shell command that fails, and shows Django's own warning, if `SECRET_KEY` is weak, `DEBUG` is on or
+ * `ALLOWED_HOSTS` is empty.
+ */
 const CHECK =
   "if python manage.py check --deploy 2>&1 | grep -E 'security.W0(09|18|20)'; then echo 'Stopped before any migration, because these Django settings are unsafe in production.'; exit 1; fi"
 
@@ -48,6 +52,10 @@ export function djangoPlan(project: Project): Plan | undefined {
   }
 }
 
+/**
+ * Generates `muster_settings.py`, which overrides the project's Django settings for production, and
+ * sets up static files and uploads.
+ */
 async function addSettings(
   project: Project,
   folder: string,

@@ -1,41 +1,44 @@
-/** An application's first file, while it is put together. */
+/** A draft of an application's first `muster.yaml`, which detection fills in step by step. */
 import { Document, isScalar, visit } from 'yaml'
 import type { Random } from '../../base/tools/index.ts'
 import type { Project } from './project.ts'
 
 export type Service = Record<string, unknown>
 
-/** The place of the application. */
+/** Where the application is deployed, and the address at which users reach it. */
 export interface Site {
   readonly name: string
   readonly hosts: readonly string[]
   /** The load balancers of a running cluster, if they aren't the default ones. */
   readonly balancers?: readonly string[] | undefined
-  /** The entry for `domains`, without a path. */
+  /** The value for the `domains` setting, without a path. */
   readonly domain: string
-  /** The name by which visitors find it. Without a domain, that of the first host. */
+  /**
+   * The hostname at which users reach the site. Without a domain, this is the address of the first
+   * host.
+   */
   readonly hostname: string
-  /** Such as `https://shop.example.org`. */
+  /** The site's scheme and hostname, such as `https://shop.example.org`. */
   readonly origin: string
-  /** True if it also has all names below its domain. */
+  /** True if the site also serves all subdomains of its domain. */
   readonly hasSubdomains?: boolean
 }
 
 export interface Question {
   readonly text: string
   readonly default: string
-  /** Maps each possible answer to its label. Default: any text. */
+  /** Maps each possible answer to its label. If omitted, any text is accepted. */
   readonly choices?: Readonly<Record<string, string>>
-  /** True if the answer is any number of the choices, with spaces between them. */
+  /** True if the user can select any number of choices. The answer is then a space-separated list. */
   readonly isMany?: boolean
   readonly isSecret?: boolean
-  /** True if it is about environment variables, which the user can review on their own. */
+  /** True if the question is about environment variables, which the user can review separately. */
   readonly isAboutVariables?: boolean
-  /** Returns what is wrong with an answer. */
+  /** Validates an answer. Returns an error message, or undefined if the answer is valid. */
   readonly check?: (answer: string) => string | undefined
 }
 
-/** The settings of an image, with the keys of `docker image inspect`. */
+/** An image's configuration, with the same keys as in `docker image inspect`. */
 export interface ImageConfig {
   readonly ExposedPorts?: object | null
   readonly Volumes?: object | null
@@ -45,47 +48,60 @@ export interface ImageConfig {
   readonly Entrypoint?: readonly string[] | null
 }
 
-/** The result of `copyComposeFile`. */
+/** A normalized copy of a Compose file, as returned by `copyComposeFile`. */
 export interface ComposeFile {
-  /** The name of the original in the repository's root directory. */
+  /** The name of the original file in the repository's root directory. */
   readonly name: string
   readonly text: string
 }
 
 export interface Docker {
   /**
-   * Returns the output of `docker compose config`. Paths in the repository begin with a dot.
-   * @param envFile a text with the only environment variables that Compose gets. Default: no variable is replaced
+   * Returns the output of `docker compose config`. Paths inside the repository begin with a dot.
+   * @param envFile The contents of an environment file, which provides the only variables that Compose
+   *   sees. If omitted, no variables are interpolated.
    * @throws UsageError
    */
   compose(files: readonly ComposeFile[], envFile?: string): Promise<unknown>
-  /** Builds a Dockerfile that needs no files. Undefined if the engine cannot. */
+  /**
+   * Builds a Dockerfile that needs no build context, and returns the image's configuration. Returns
+   * undefined if Docker can't build it.
+   */
   image(dockerfile: string): Promise<ImageConfig | undefined>
 }
 
-/** The user and their machine. */
+/** The user's machine, and the means of asking the user questions. */
 export interface Laptop {
-  /** Undefined without a terminal. */
+  /** Asks the user a question. Undefined if there is no terminal. */
   readonly ask: ((question: Question) => Promise<string>) | undefined
-  /** True if the user also wants the questions that have a safe default. */
+  /** True if the user also wants to be asked the questions that have a safe default. */
   readonly asksAll: boolean
-  /** Undefined if it is not installed. */
+  /** Undefined if Docker isn't installed. */
   readonly docker: Docker | undefined
-  /** The working directory, for secrets and the examples of their files. Everything else is read from the files that a deploy sends. */
+  /**
+   * The working directory, which is only used to read secrets and example environment files. Everything
+   * else is read from the files that a deploy uploads.
+   */
   readonly files: Project
   readonly isTracked: (path: string) => boolean
-  /** The names of the variables in `.env.muster`, and in the shell. */
+  /**
+   * `saved` lists the names of the variables in `.env.muster`, and `exported` lists those in the user's
+   * shell.
+   */
   readonly saved: readonly string[]
   readonly exported: readonly string[]
   readonly nodeMajor: string
   readonly random: Random
 }
 
-/** Returns the lines of an application's file that wait for the user. */
+/**
+ * Returns the unresolved `# OPEN:` comments in a `muster.yaml`, which the user still has to deal with.
+ */
 export function openPointsIn(text: string): string[] {
   return [...text.matchAll(/^# OPEN: (.*)/gm)].map(([, point = '']) => point)
 }
 
+/** Splits an answer into words at whitespace and commas. */
 export function wordsOf(answer: string): string[] {
   return answer.split(/[\s,]+/).filter(Boolean)
 }
@@ -97,15 +113,18 @@ export class Draft {
   readonly packages = new Set<string>()
   readonly services: Record<string, Service> = {}
   dnsHook: string | undefined
-  /** More files to write, by their paths. */
+  /** The contents of additional files to write, keyed by path. */
   readonly files: Record<string, string> = {}
-  /** The values for `.env.muster`. One that is there already stays. */
+  /** The values to write to `.env.muster`. A variable that is already in that file keeps its value. */
   readonly secrets: Record<string, string> = {}
-  /** The questions that nobody has answered. No deploy runs while the file has one. */
+  /**
+   * The questions that haven't been answered. Muster refuses to deploy while `muster.yaml` contains any
+   * of them.
+   */
   readonly open = new Set<string>()
-  /** The comments at the top of the file: what Muster left out, changed or assumed. */
+  /** The comments at the top of `muster.yaml`, which say what Muster left out, changed or assumed. */
   readonly notes = new Set<string>()
-  /** Maps the path that a volume stands for to its name. */
+  /** Maps each path to the name of the volume that was created for it. */
   readonly #volumes = new Map<string, string>()
   readonly #comments = new Map<string, string>()
 
@@ -114,7 +133,12 @@ export class Draft {
     this.laptop = laptop
   }
 
-  /** Without a terminal, the default applies and the question stays open. @param isRequired false if the default is safe */
+  /**
+   * Asks the user a question and returns the answer. Without a terminal, returns the default and
+   * records a required question as open.
+   * @param isRequired False if the default is safe. The question is then only asked if `asksAll` is
+   *   set.
+   */
   async ask(question: Question, isRequired = true): Promise<string> {
     const { ask, asksAll } = this.laptop
     if (ask !== undefined && (isRequired || asksAll)) return (await ask(question)).trim()
@@ -125,7 +149,10 @@ export class Draft {
     return answer
   }
 
-  /** Asks about a problem that no answer can repair. */
+  /**
+   * Reports a problem that the user has to fix by hand. The problem is recorded as open, which blocks
+   * the deploy, unless the user chooses to continue anyway.
+   */
   async warn(problem: string): Promise<void> {
     const choices = {
       open: 'Stop before the deploy, so that I can fix this',
@@ -135,7 +162,10 @@ export class Draft {
     this[answer === 'accept' ? 'notes' : 'open'].add(problem)
   }
 
-  /** Returns a secret's name in `.env.muster`. The shell beats that file, so it is no name that the shell has. */
+  /**
+   * Returns the variable name under which a secret is stored in `.env.muster`. Names that are set in
+   * the user's shell are avoided, because the shell takes precedence over that file.
+   */
   variableOf(name: string): string {
     const [prefix = '', own = ''] = [`${this.site.name}_`, name].map(text =>
       text.toUpperCase().replace(/\W/g, '_'),
@@ -152,7 +182,10 @@ export class Draft {
     return variable in this.secrets || this.laptop.saved.includes(variable)
   }
 
-  /** Keeps a given secret. @returns the text that stands for it in `env` */
+  /**
+   * Stores a secret value for `.env.muster`.
+   * @returns the `${NAME}` reference to use in `env`.
+   */
   secret(name: string, value: string): string {
     const variable = this.variableOf(name)
     return (this.secrets[variable] ??= value) === value
@@ -160,7 +193,12 @@ export class Draft {
       : this.secret(`${name}_2`, value)
   }
 
-  /** Makes a secret, once for each name. @param example a cipher takes only a key of the same form */
+  /**
+   * Generates a random secret, or reuses the one that already exists under this name.
+   * @param example An example value whose length and encoding are imitated, because ciphers only accept
+   *   keys in a specific format.
+   * @returns the `${NAME}` reference to use in `env`.
+   */
   newSecret(name: string, example = ''): string {
     const bytes = Buffer.from(this.laptop.random.bytes(128))
     const length = example.length === 32 ? 32 : example.length > 64 ? 128 : 64
@@ -172,7 +210,10 @@ export class Draft {
     return this.secret(name, this.secrets[this.variableOf(name)] ?? value)
   }
 
-  /** Adds a service. @returns its name, which has a number if the wanted one is taken */
+  /**
+   * Adds a service to the draft.
+   * @returns the service's name, with a numeric suffix if `wanted` is already taken.
+   */
   add(wanted: string, service: Service): string {
     const plain = wanted.replace(/[^\w-]+/g, '-').replace(/^[-_]+/, '') || 'app'
     let name = plain
@@ -181,7 +222,7 @@ export class Draft {
     return name
   }
 
-  /** Returns the name of the volume for a path. Two paths never get the same. */
+  /** Returns the name of the volume for a path. Different paths always get different names. */
   volumeFor(path: string): string {
     let name = path
       .replace(/\W+/g, '-')
@@ -192,7 +233,10 @@ export class Draft {
     return name
   }
 
-  /** Adds a comment above a setting, if there is a text. */
+  /**
+   * Adds a comment above one of a service's settings. Does nothing if `text` is empty, false or
+   * undefined.
+   */
   comment(service: string, key: string, text: string | false | undefined): void {
     if (text) this.#comments.set(`${service} ${key}`, text.replace(/\s+/g, ' '))
   }

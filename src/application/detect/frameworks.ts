@@ -1,6 +1,6 @@
 /**
- * All that Muster knows about frameworks: one row for each. The first row that fits a folder is used.
- * Each row has a page in docs/frameworks.
+ * Everything that Muster knows about frameworks, in a table with one entry per framework. The first
+ * entry that matches a directory is used. Each entry has a page in docs/frameworks.
  */
 import { posix } from 'node:path'
 import { shell } from '../../base/tools/index.ts'
@@ -26,13 +26,22 @@ import type { Project } from './project.ts'
 import { springPlan } from './spring.ts'
 
 interface Framework extends Pick<Part, 'name' | 'language' | 'isBackend' | 'isGeneric'> {
-  /** One of these libraries marks it. Default: each project of its language. */
+  /**
+   * The framework matches if the project uses any of these libraries. If omitted, it matches every
+   * project in its language.
+   */
   readonly libraries?: readonly string[]
-  /** Undefined if the row does not fit. */
+  /**
+   * Returns the plan for building and running the project, or undefined if the project doesn't use this
+   * framework.
+   */
   readonly plan: (project: Project, site: Site) => Plan | undefined
 }
 
-/** An API often has no page `/`. A deploy still asks for that page, and watches the real traffic. */
+/**
+ * A readiness check that only needs the port to be open, because an API often has no page at `/`. A
+ * deploy still requests that page, and the canary check still monitors live traffic.
+ */
 const ANY_PAGE = { ready: { tcp: true } }
 const NO_COMMAND = "The repository doesn't declare a start command."
 const FLASK_KEY_NOTE =
@@ -49,7 +58,7 @@ const NODE_SERVERS = [
   '@react-router/serve',
   '@remix-run/serve',
 ]
-/** The other makers of static sites, with the folder of their result. */
+/** Maps other static site generators to their output directories. */
 const SITE_FOLDERS: Readonly<Record<string, string>> = {
   'react-scripts': 'build',
   '@docusaurus/core': 'build',
@@ -136,7 +145,7 @@ const FRAMEWORKS: readonly Framework[] = [
           assets: bundles ? 'public/build/assets' : undefined,
           ready: project.text('bootstrap/app.php').includes("'/up'") ? { http: '/up' } : undefined,
         },
-        // Laravel asks before it makes SQLite's file, unless it is forced.
+        // Without `--force`, Laravel asks for confirmation before it creates the SQLite file.
         migration: 'php artisan migrate --force',
         env: { APP_ENV: 'production', LOG_CHANNEL: 'stderr' },
         variables: { APP_KEY: { value: 'base64:' }, DB_CONNECTION: { value: 'sqlite' } },
@@ -180,7 +189,8 @@ const FRAMEWORKS: readonly Framework[] = [
         libraries: ['gunicorn'],
         variables: { SECRET_KEY: { value: '' } },
         finish: async (_service, _needs, { notes }) => void notes.add(FLASK_KEY_NOTE),
-        // As under `flask run`, all requests share one process, and so a key or a table that it makes at its start.
+        // Use a single process, as `flask run` does, so that all requests share any key or table that
+        // the application creates at startup.
         web: {
           command: `${GUNICORN.replace('2 --threads 16', '1 --threads 64')} '${target}'`,
           ...ANY_PAGE,
@@ -208,7 +218,8 @@ const FRAMEWORKS: readonly Framework[] = [
         libraries.some(name => /^(cobra|cli|kong|pflag|pocketbase)$/.test(name)) ||
         project.in(main).search(/\bflag\.Parse\(|\bos\.Args\b/).length > 0
       return {
-        // A Procfile knows each program by the name that Go gives it.
+        // A Procfile refers to programs by the names that Go gives them, so build them all under those
+        // names.
         build: [
           hasProcfile
             ? 'go build -o bin/ ./...'
@@ -241,7 +252,8 @@ const FRAMEWORKS: readonly Framework[] = [
     libraries: ['next'],
     plan(project) {
       const isStatic = /^\s*output:\s*["']export/m.test(configOf(project, 'next'))
-      // A start script that only calls Next.js often has a port or an address for development.
+      // Only use the start script if it runs a custom server. A script that just calls Next.js often
+      // sets a port or address for development.
       const isOwn = /^(node|tsx) (?!\.next)/.test(project.manifest.scripts?.['start'] ?? '')
       const command = isOwn ? scriptCommand(project, 'start') : 'next start'
       return nodePlan(project, isStatic ? { static: 'out' } : { command, assets: '.next/static' })
@@ -256,7 +268,8 @@ const FRAMEWORKS: readonly Framework[] = [
         project.manifest.scripts?.['build']?.replace('prisma generate', '') ?? '',
       )
       if (isStatic) return nodePlan(project, { static: '.output/public' })
-      // Nuxt serves only the files that its build has listed, so a page of the release before would miss its scripts.
+      // Serve Nuxt's assets separately. Nuxt only serves the files from its own build, so a page from
+      // the previous release would fail to load its scripts.
       const folder = '.output/public/_nuxt'
       const isElsewhere = /buildAssetsDir|cdnURL|app:\s*\{[^}]*baseURL/.test(configOf(project, 'nuxt'))
       return {
@@ -276,7 +289,7 @@ const FRAMEWORKS: readonly Framework[] = [
       if (adapter === 'static') return nodePlan(project, { static: 'build' })
       return {
         ...nodePlan(project, { command: 'node build', assets: 'build/client/_app/immutable' }),
-        // This variable makes adapter-auto choose adapter-node.
+        // `GCP_BUILDPACKS` makes adapter-auto choose adapter-node.
         env: {
           ORIGIN: site.origin,
           ADDRESS_HEADER: 'x-forwarded-for',
@@ -415,7 +428,10 @@ const FRAMEWORKS: readonly Framework[] = [
   { name: 'Node', language: node, isBackend: true, isGeneric: true, plan: nodeServerPlan },
 ]
 
-/** Returns the application in a folder, by the first row that fits. */
+/**
+ * Detects the framework in a directory, using the first entry of `FRAMEWORKS` that matches. Returns
+ * undefined if none does.
+ */
 export function partIn(
   project: Project,
   site: Site,
@@ -432,7 +448,10 @@ export function partIn(
   return undefined
 }
 
-/** Returns a part about which the user must say everything. */
+/**
+ * Returns a placeholder for a project that Muster doesn't recognize, so that the user is asked for its
+ * build and start commands.
+ */
 export function unknownPart(project: Project): Part {
   const plan: Plan = {
     web: { command: '', ...ANY_PAGE },
@@ -450,7 +469,10 @@ export function unknownPart(project: Project): Part {
   }
 }
 
-/** Returns the row for a language whose framework is unknown. Its command is only the default of a question. */
+/**
+ * Creates the fallback entry for projects in a language whose framework isn't recognized. The start
+ * command is only a guess, which is offered to the user as a default.
+ */
 function generic(name: string, language: Language, commandOf: (project: Project) => string): Framework {
   const plan = (project: Project): Plan => ({
     build: [node.isUsed(project) && !project.manifest.scripts?.['build'] && node.install(project, [])],
@@ -466,7 +488,11 @@ function mainOf(project: Project, extension: string): string {
   return files.find(name => /(main|app|server|run|bot)\./.test(name)) ?? files[0] ?? `main.${extension}`
 }
 
-/** Plugins and themes that the repository has are code, which each deploy must renew. WordPress installs the others. */
+/**
+ * Returns the data directories of a WordPress site. Plugins and themes that are in the repository are
+ * code, which every deploy replaces. If the repository has none, their directories hold data, because
+ * WordPress installs them at runtime.
+ */
 function wordPressDataOf(project: Project, root: string): Partial<Plan> {
   if (!project.has(posix.join(root, 'wp-load.php'))) return {}
   const pathOf = (name: string) => posix.join(root, 'wp-content', name)
@@ -486,7 +512,10 @@ function configOf(project: Project, tool: string): string {
   )
 }
 
-/** Adds the build, the migration and the workers, which each Node application has in the same place. */
+/**
+ * Returns a plan for the given `web` service, with the build, migration and worker commands that all
+ * Node applications declare in the same way.
+ */
 function nodePlan(project: Project, web: Service): Plan {
   const { scripts = {} } = project.manifest
   const scriptOf = (...names: string[]) => {
@@ -521,7 +550,9 @@ function nodeServerPlan(project: Project): Plan {
     name => scripts[name],
   )
   const line = scripts[script ?? ''] ?? ''
-  // These are servers for development, or tools that go into the background. Watchers only need to be left out.
+  // These commands start a development server or run in the background, so they can't be used in
+  // production. A file watcher such as nodemon is different, because its script can simply be run
+  // without it.
   const isForDevelopment =
     /^(vite|react-scripts|vue-cli-service|ng |parcel|webpack|concurrently|live-server|http-server|serve\b|npx |expo |pm2 )/.test(
       line,
@@ -547,7 +578,8 @@ function nodeServerPlan(project: Project): Plan {
   const plan = nodePlan(project, { command, ...ANY_PAGE })
   return {
     ...plan,
-    // Node stops if this file is missing. The variables come from `env`.
+    // With `--env-file`, Node exits if `.env` is missing. An empty file is enough, because the
+    // variables come from `env`.
     build: [...(plan.build ?? []), /--env-file[= ]\.env\b/.test(line) && 'touch .env'],
     choosesPort: !/^(react-router|remix)-serve/.test(line),
     unknown: {
@@ -559,8 +591,11 @@ function nodeServerPlan(project: Project): Plan {
 }
 
 /**
- * Finds the object of a Python application, or the function that makes it.
- * @param planFor gets a text such as `shop.main:app`
+ * Finds a Python project's application object or factory function, and returns the plan for serving it.
+ * Returns undefined if there is neither.
+ * @param classes A regular expression for the application's class names, such as `FastAPI|Starlette`.
+ * @param planFor Returns the framework-specific part of the plan for an import target such as
+ *   `shop.main:app`.
  */
 function pythonPlan(
   project: Project,
@@ -575,13 +610,15 @@ function pythonPlan(
   )
   const [found = project.search(/^def (create_app|make_app)\(/m)[0]] = objects
   if (found === undefined) return undefined
-  // A folder that is no package is the place from which the modules import each other.
+  // If the application's top-level directory isn't a package, its modules import each other relative to
+  // that directory, so it must be on `PYTHONPATH`.
   const [, top = ''] = /^([^/]+)\//.exec(found.file) ?? []
   const isPackage = project.path !== '.' && project.has('__init__.py')
   const path = isPackage ? '..' : top && !project.has(`${top}/__init__.py`) && top
   const file = posix.join(isPackage ? posix.basename(project.path) : '', found.file)
   const target = `${moduleOf(file)}:${found.match[1]}${objects.length > 0 ? '' : '()'}`
-  // No server runs the lines that are only for `python app.py`. They often make the tables.
+  // A production server skips the `if __name__ == '__main__'` block, which often creates the database
+  // tables.
   const main = project.search(/^if __name__ == .__main__.:[^]*\.run\(/m)[0]?.match[0] ?? ''
   return {
     migration: project.has('alembic.ini') ? 'alembic upgrade head' : undefined,

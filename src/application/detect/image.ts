@@ -1,4 +1,7 @@
-/** Makes services of a Dockerfile. The framework only says what the application needs. */
+/**
+ * Creates services from a Dockerfile. The detected framework is only used to determine what the
+ * application needs.
+ */
 import { posix } from 'node:path'
 import { isWithin } from '../../host/volumes/index.ts'
 import { type Draft, type ImageConfig, type Service, unlessEmpty } from './draft.ts'
@@ -11,13 +14,14 @@ import { instructionsIn } from './project.ts'
 interface Image {
   readonly ports: readonly number[]
   readonly volumes: readonly string[]
-  /** Undefined if the engine cannot tell. */
+  /** Undefined if Docker couldn't inspect the image. */
   readonly config: ImageConfig | undefined
 }
 
 /**
- * Asks the engine about the image of a Dockerfile. It builds only the lines with settings, so no command of the
- * repository runs. If that fails, the plain numbers and paths of the last stage are the defaults for questions.
+ * Uses Docker to determine the ports, volumes and configuration of a Dockerfile's image. Only the
+ * instructions that set metadata are built, so none of the repository's commands run. If that fails,
+ * falls back to the literal ports and paths in the last stage, which serve as defaults for questions.
  */
 export async function imageOf(
   dockerfile: string,
@@ -40,7 +44,7 @@ export async function imageOf(
   }
 }
 
-/** Returns the lines with settings, for each stage up to the target. */
+/** Returns the metadata instructions of each build stage, up to and including `target`. */
 function stagesOf(dockerfile: string, target?: string): string[] {
   const lines = instructionsIn(dockerfile, 'FROM|ARG|ENV|EXPOSE|WORKDIR|VOLUME|CMD|ENTRYPOINT')
   const all = lines.join('\n').split(/^(?=\s*FROM)/im)
@@ -81,7 +85,8 @@ export async function addImage(part: Part, dockerfile: string, draft: Draft): Pr
   const folders = await foldersFor(needs.data ?? [], own, config, text, draft)
   const volumes = unlessEmpty(folders.map(folder => `${draft.volumeFor(folder)}:${folder}`))
   const { web: command, release } = procfileOf(project)
-  // An image with an entrypoint often migrates by itself.
+  // Don't propose a migration command if the image has an entrypoint, because such images often run
+  // their own migrations.
   const likely = /^\s*ENTRYPOINT\b|^\s*CMD.*migrat/im.test(text)
     ? undefined
     : [plan.check, plan.migration].filter(Boolean).join(' && ')
@@ -106,7 +111,8 @@ export async function addImage(part: Part, dockerfile: string, draft: Draft): Pr
   web['env'] = env
   const workerOf = (line: string) => ({
     build: { dockerfile },
-    // Without a CMD, the entrypoint is the web server itself, and would get the command as its arguments.
+    // If the image has no CMD, its entrypoint is the web server and would receive the worker's command
+    // as arguments, so replace the entrypoint instead.
     [hasOnlyEntrypoint ? 'entrypoint' : 'command']: inShell(line),
     volumes: volumes && [...volumes],
     data: volumes && true,
@@ -115,7 +121,11 @@ export async function addImage(part: Part, dockerfile: string, draft: Draft): Pr
   addWorkers(part, undefined, workerOf, draft)
 }
 
-/** Returns the folders of the container that need a volume. @param known those that have one anyway */
+/**
+ * Returns the directories in the container that need a volume.
+ * @param paths The application's data paths, which may be relative to the image's working directory.
+ * @param known The directories that get a volume in any case.
+ */
 async function foldersFor(
   paths: readonly string[],
   known: readonly string[],
@@ -142,7 +152,10 @@ export function uncheckedText({ name, plan }: Part): string {
   return `DEBUG may be on in this ${name} image. To check its settings at every deploy, use this pre_deploy command: ${plan.check}`
 }
 
-/** A container's command has no shell. */
+/**
+ * Wraps a command in `sh -c` if it uses shell syntax, because a container runs its command without a
+ * shell.
+ */
 function inShell(line: string | undefined): string | string[] | undefined {
   return line && /[$&|;<>]/.test(line) ? ['sh', '-c', line] : line
 }

@@ -1,4 +1,4 @@
-/** Says how each language installs an application's libraries into its folder. */
+/** Defines how each language installs an application's libraries into the application's directory. */
 import { posix } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { shell } from '../../base/tools/index.ts'
@@ -7,17 +7,22 @@ import type { Manifest, Project } from './project.ts'
 
 export interface Language {
   readonly runtime?: RuntimeName
-  /** True if the folder is a project in this language. */
+  /** Returns true if the directory contains a project in this language. */
   readonly isUsed: (project: Project) => boolean
-  /** Returns the names of the libraries that the application asks for, in small letters. */
+  /** Returns the names of the libraries that the application depends on, in lowercase. */
   readonly libraries: (project: Project) => string[]
-  /** @param more libraries that the start needs, such as a server */
+  /**
+   * Returns the command that installs the application's libraries, or undefined if none is needed.
+   * @param more Additional libraries that are needed to run the application, such as a web server.
+   */
   readonly install: (project: Project, more: readonly string[]) => string | undefined
-  /** Packages of apt. */
+  /** Returns the apt packages that the project needs. */
   readonly packages: (project: Project) => readonly string[]
-  /** More packages, for the libraries that are compiled on the host. */
+  /**
+   * Maps each library that has native code to the additional apt packages that it needs on the host.
+   */
   readonly native: Readonly<Record<string, readonly string[]>>
-  /** Changes a command of a Procfile, so that it finds what Heroku has in the PATH. */
+  /** Rewrites a Procfile command so that it finds the programs that Heroku would have on the PATH. */
   readonly inProcfile?: (command: string) => string
   readonly env?: Readonly<Record<string, string>>
 }
@@ -36,7 +41,8 @@ export const node: Language = {
   install(project) {
     const { name, range, locked } = project.packageManager()
     const frozen = locked?.path === project.path ? ' --frozen-lockfile' : ''
-    // The build has NODE_ENV=production, but needs the tools for development.
+    // Install the development dependencies explicitly, because the build needs them but runs with
+    // NODE_ENV=production.
     return {
       npm: shell`npm ${isNpmLockCurrent(project) ? 'ci' : 'install'} --include=dev`,
       pnpm: `NODE_ENV= pnpm install${frozen}`,
@@ -45,12 +51,16 @@ export const node: Language = {
     }[name]
   },
   packages: () => [],
-  // These have no binary for a Node that is newer than they are.
+  // These libraries need build tools because they have no prebuilt binaries for Node versions that were
+  // released after them. Prisma needs OpenSSL.
   native: { 'better-sqlite3': GYP, sqlite3: GYP, bcrypt: GYP, argon2: GYP, prisma: ['openssl'] },
   env: { NODE_ENV: 'production' },
 }
 
-/** Returns the command for a script of `package.json`. Only Yarn's own loader finds Yarn's libraries. */
+/**
+ * Returns the command that runs a script from `package.json`. Modern Yarn projects must use `yarn`,
+ * because only Yarn's loader can find their libraries.
+ */
 export function scriptCommand(project: Project, script: string): string {
   const { name, range } = project.packageManager()
   if (name === 'yarn' && isModernYarn(range)) return `yarn ${script}`
@@ -58,14 +68,21 @@ export function scriptCommand(project: Project, script: string): string {
   return script === 'start' ? 'npm start' : shell`npm run ${script}`
 }
 
-/** Returns the root of the workspace that a package belongs to. */
+/**
+ * Returns the root of the workspace that a package belongs to, or undefined if the repository isn't a
+ * workspace.
+ */
 export function workspaceOf({ root }: Project): Project | undefined {
   return /^packages:/m.test(root.text('pnpm-workspace.yaml')) || 'workspaces' in root.manifest
     ? root
     : undefined
 }
 
-/** Returns the packages whose script `build` a package needs, in order. The root's own script builds them all. */
+/**
+ * Returns the workspace packages whose `build` scripts must run to build `project`, in dependency
+ * order. If the root has a `build` script, returns only the root, because that script builds all
+ * packages.
+ */
 export function workspaceBuildsFor(project: Project): Project[] {
   const { root } = project
   const builds = ({ manifest }: Project) => manifest.scripts?.['build'] !== undefined
@@ -92,7 +109,10 @@ function isModernYarn(range: string): boolean {
   return !/^\D*1\b/.test(range)
 }
 
-/** `npm ci` refuses a lock file that another tool has left behind. */
+/**
+ * Returns true if `package-lock.json` matches `package.json`. `npm ci` rejects a stale lock file, such
+ * as one left over from a switch to another package manager.
+ */
 function isNpmLockCurrent(project: Project): boolean {
   const locked = project.json<{ packages: Record<string, Manifest> }>('package-lock.json').packages?.[
     ''
@@ -144,7 +164,8 @@ export const python: Language = {
       ].find(
         ([file = '']) => (requirements === undefined || file === 'uv.lock') && project.has(file),
       ) ?? []
-    // A file with hashes takes no other name in the same command. It comes last, so its versions win.
+    // Install the requirements file separately, because pip can't combine a file that has hashes with
+    // other package names. The file is installed last, so that its versions take precedence.
     const lists = [[tool ?? [], more].flat().join(' '), !tool && requirements && `-r ${requirements}`]
     return ['python3 -m venv .venv', ...lists.map(list => list && `pip install ${list}`), command]
       .filter(Boolean)
@@ -162,7 +183,10 @@ export const python: Language = {
   },
 }
 
-/** Returns Celery's worker. It runs once, so it can also start the timed tasks. */
+/**
+ * Returns the command for a Celery worker, if the project defines a Celery app. Because only one
+ * replica of the worker runs, it can also schedule the periodic tasks with `--beat`.
+ */
 export function celeryOf(project: Project): Record<string, string> {
   const [app] = project.search(/^\w+\s*=\s*Celery\(/m)
   return app
@@ -201,7 +225,8 @@ export const php: Language = {
       : undefined,
   packages: project => [
     ...(project.has('composer.json') ? ['composer', 'unzip'] : []),
-    // Shared hosts have these, so applications assume them without saying so.
+    // Shared hosting providers install these extensions, so applications often rely on them without
+    // declaring them.
     ...['curl', 'gd', 'intl', 'mbstring', 'sqlite3', 'xml', 'zip'].map(name => `php-${name}`),
   ],
   native: Object.fromEntries(PHP_EXTENSIONS.map(name => [`ext-${name}`, [`php-${name}`]])),
@@ -216,7 +241,7 @@ export const go: Language = {
     ),
   install: () => undefined,
   inProcfile: command => `env PATH="$PWD/bin:$PATH" ${command}`,
-  // Without a compiler, this library builds, and fails at its first use.
+  // Without a C compiler, go-sqlite3 still builds, but fails when it is first used.
   packages: project => (project.text('go.mod').includes('go-sqlite3') ? ['build-essential'] : []),
   native: {},
 }
@@ -236,7 +261,7 @@ export const java: Language = {
   native: {},
 }
 
-/** A folder of files that need no build. */
+/** A directory of static files that need no build. */
 export const html: Language = {
   isUsed: project => project.first('index.html', 'public/index.html') !== undefined,
   libraries: () => [],

@@ -1,4 +1,7 @@
-/** Finds what an application declares besides its code: a database, environment variables and paths with data. */
+/**
+ * Determines what an application needs besides its code: a database, environment variables and data
+ * directories.
+ */
 import { posix } from 'node:path'
 import { split } from 'shlex'
 import {
@@ -25,7 +28,10 @@ import {
   variablesOfDockerfile,
 } from './variables.ts'
 
-/** An application with one of these libraries reads settings or a secret key, but only its code has their names. */
+/**
+ * Matches libraries that suggest that the application reads settings or a secret key from environment
+ * variables, whose names may only appear in its code.
+ */
 const NEEDS_VARIABLES =
   /dotenv$|decouple|environ$|jwt|^(pydantic-settings|viper|envconfig|@nestjs\/config|jsonwebtoken|python-jose|(express|cookie)-session|(next|better)-auth|flask-(login|wtf))$/
 /** These libraries usually save uploads on the local disk. */
@@ -34,8 +40,10 @@ const TAKES_UPLOADS =
 const INSIDE = /^(?![/-]|\.\/?$)(?!(.*\/)?\.\.(\/|$))/
 
 /**
- * Adds the databases to the draft.
- * @param ofImage the variables of its image, if it has one. They beat those for development
+ * Determines a service's database, environment variables and data paths, and adds any database servers
+ * that it needs to the draft.
+ * @param ofImage The environment variables of the service's image, if it has one. They take precedence
+ *   over the repository's development values.
  */
 export async function needsOf(
   service: string,
@@ -112,7 +120,11 @@ export async function needsOf(
   return { database, env, portVariable, data: hasData ? [...new Set(paths)] : undefined }
 }
 
-/** A folder also has the variables of the root. Muster sets the port by itself. */
+/**
+ * Returns the environment variables that a part declares, including those in the repository's root.
+ * `PORT` is left out, because Muster sets it. `portVariable` is the name of the variable from which the
+ * application reads its port.
+ */
 export function declaredBy(
   { project, plan }: Part,
   draft: Draft,
@@ -120,7 +132,8 @@ export function declaredBy(
   const read = (folder: Project) => ({
     ...variablesIn(folder, '.env', draft),
     ...variablesIn(folder, '.env.production', draft),
-    // Next.js and Vite also load this file, if the release has it.
+    // Next.js and Vite also load `.env.local`, but it is only part of the release if it is tracked by
+    // git.
     ...(draft.laptop.isTracked(posix.join(folder.path, '.env.local')) &&
       variablesIn(folder, '.env.local', draft)),
     ...variablesOfApp(folder),
@@ -142,7 +155,10 @@ export function declaredBy(
   }
 }
 
-/** Finds the variables that say where data is. A relative path stays as it is, because the code may join it with others. */
+/**
+ * Finds the environment variables that hold data locations, and returns their production values and the
+ * paths to preserve. A relative path is left unchanged, because the code may join it with other paths.
+ */
 function placesIn(
   variables: Variables,
   database: DatabaseKind,
@@ -187,14 +203,18 @@ function placesIn(
   return { env, paths }
 }
 
-/** A directory with code can't be a volume, because deploys would no longer update it. */
+/**
+ * Returns true if the directory contains source code. Such a directory can't become a volume, because
+ * deploys would no longer update it.
+ */
 function hasCode(project: Project, folder: string): boolean {
   return project.in(folder).find(/\.([cm]?[jt]sx?|py|php|go|rb|sql|prisma|html|css)$/).length > 0
 }
 
 /**
- * Limits a service without volumes to one host or one replica, unless its state is known to be in a database server.
- * Replicas on several hosts would each write their own files, and those can't be merged afterwards.
+ * Limits a service without volumes to one host or one replica if it may keep state locally instead of
+ * in a database server. Replicas on several hosts would each write their own files, which can't be
+ * merged afterwards.
  */
 export function limitReplicas(name: string, part: Part, database: DatabaseKind, draft: Draft): void {
   const service = draft.services[name] ?? {}
@@ -226,7 +246,11 @@ export function limitReplicas(name: string, part: Part, database: DatabaseKind, 
   draft.comment(name, 'scale', `Only one replica runs, because ${reason}.`)
 }
 
-/** Asks how the database gets its tables. @param known the command that the repository or its framework declares */
+/**
+ * Returns the command that creates or migrates the database tables, and asks the user if the command is
+ * unknown. Without a command, offers to initialize the database from a SQL file.
+ * @param known The command that the repository or its framework declares.
+ */
 export async function migrationOf(
   service: string,
   { project }: Part,

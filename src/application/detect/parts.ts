@@ -1,4 +1,7 @@
-/** Finds the applications in a repository, and makes processes of them. */
+/**
+ * Finds the applications (called parts) in a repository, and creates services that run them as
+ * processes.
+ */
 import { posix } from 'node:path'
 import { isDomainWithPath, messageOf, shell } from '../../base/tools/index.ts'
 import { textsIn } from '../file/file.ts'
@@ -25,7 +28,10 @@ const MANIFEST =
   /^([\w.-]+\/){0,2}(package\.json|requirements\.txt|pyproject\.toml|Pipfile|go\.mod|pom\.xml|composer\.json|Gemfile)$/
 const UNKNOWN_MANIFEST =
   /^([\w.-]+\/){0,2}(Cargo\.toml|(build|settings)\.gradle(\.kts)?|mix\.exs|hugo\.\w+|[^/]+\.(csproj|sln))$/
-/** Matches the programs that a script can call only if it has their language. */
+/**
+ * For each runtime, a pattern for the commands that it provides. A script that calls one of them needs
+ * that runtime.
+ */
 const PROGRAMS = {
   node: 'node|npm|npx|pnpm|yarn',
   bun: 'bunx?',
@@ -44,11 +50,17 @@ const ROLES = {
 export const DATA_COMMENT =
   'This data survives deploys and is backed up. It ties the service to one host.'
 type Role = keyof typeof ROLES
-/** Matches the ways in which an entry point gets its port: from the variable, or as a number. */
+/**
+ * `READS_PORT` matches code that reads its port from the `PORT` environment variable. `FIXED_PORT`
+ * matches a hardcoded port number.
+ */
 const READS_PORT = /\benv\.PORT\b|["']PORT["']|\bPORT\b.*\}\s*=\s*process\.env/
 const FIXED_PORT = /(?:\blisten\(|\bport(?:: number)?\s*:?[=:]|"(?:0\.0\.0\.0)?:)\s*(\d{4,5})\b/i
 
-/** Returns the applications in the root and in the folders below it. A folder that tells nothing has one unknown part. */
+/**
+ * Returns the applications in the repository's root and its subdirectories. If nothing is recognized,
+ * returns a single unknown part.
+ */
 export function partsOf(root: Project, { site, notes }: Draft): Part[] {
   const unknown = root.find(UNKNOWN_MANIFEST).map(path => posix.dirname(path))
   const first = unknown.includes('.')
@@ -70,7 +82,7 @@ export function partsOf(root: Project, { site, notes }: Draft): Part[] {
     libraries: [first, ...all.filter(part => !below.includes(part))].flatMap(part => part.libraries),
   }
   if (own === undefined) return below.length > 0 ? below : [unknownPart(root)]
-  // A root that only calls the scripts of its folders is no application.
+  // A root package whose scripts only delegate to its subdirectories is not an application.
   if (
     own.isGeneric &&
     own.language === node &&
@@ -79,7 +91,7 @@ export function partsOf(root: Project, { site, notes }: Draft): Part[] {
     !/^(node|tsx|bun) /.test(root.manifest.scripts?.['start'] ?? '')
   )
     return below
-  // The root can also have the sources of its pages.
+  // The root directory may contain a frontend's sources as well as the server.
   const hasPages =
     own.language === node ? own.isBackend : !own.plan.buildsPages && root.manifest.scripts?.['build']
   const pages = hasPages
@@ -88,7 +100,10 @@ export function partsOf(root: Project, { site, notes }: Draft): Part[] {
   return [own, ...(pages ? [pages] : []), ...below]
 }
 
-/** True for a module that the build of the repository covers, or that has nothing to run. */
+/**
+ * Returns true if a part isn't a separate application, either because the root's build already includes
+ * it or because it has nothing to run.
+ */
 function isLibrary({ project, language, isGeneric, plan }: Part, own: Part | undefined): boolean {
   if (language !== node)
     return (
@@ -108,10 +123,13 @@ function isLibrary({ project, language, isGeneric, plan }: Part, own: Part | und
 export async function addParts(parts: readonly Part[], draft: Draft): Promise<void> {
   const roles = await askRoles(parts, draft)
   const used = parts.filter(part => roles.get(part) !== 'none')
-  // All processes run in one build. So a step that one service has, such as a workspace's, is not repeated.
+  // All services are built together, so track the steps that were already added. A shared step, such as
+  // installing a workspace, then runs only once.
   const done = new Set<string>()
   const helpers = used.filter(part => roles.get(part) === 'build')
-  // The first part builds a workspace. A site would bring the server's secrets to each host.
+  // Sort a workspace's static sites last. The first part builds the workspace and gets every part's
+  // environment variables, so a static site in that position would copy the server's secrets to every
+  // host.
   const isLate = ({ project, plan }: Part) => Number('static' in plan.web && !!workspaceOf(project))
   const running = used.filter(part => !helpers.includes(part)).sort((a, b) => isLate(a) - isLate(b))
   const envOfPages = async (part: Part) =>
@@ -148,7 +166,7 @@ export async function addParts(parts: readonly Part[], draft: Draft): Promise<vo
         env: unlessEmpty(await envOfPages(part)),
       })
     } else await addProcess(name, part, domains, isFirst ? shared : {}, draft)
-    // The build of a workspace needs the variables of all its parts.
+    // The service that builds a workspace needs the environment variables of all the workspace's parts.
     if (workspaceOf(project) !== undefined && (builder ??= service) !== service)
       builder['env'] = unlessEmpty({ ...(service['env'] as object), ...(builder['env'] as object) })
   }
@@ -181,13 +199,16 @@ async function askRoles(parts: readonly Part[], draft: Draft): Promise<Map<Part,
   return roles
 }
 
-/** Publishes one part, and a second one only if the first is a frontend that needs an API. */
+/**
+ * Proposes a role for each part. Only one part is made public, unless it is a frontend, in which case a
+ * backend is made public as its API.
+ */
 function proposeRoles(parts: readonly Part[]): Map<Part, Role> {
   const root = parts.find(({ project }) => project.path === '.')
   const frontend = parts.find(part => part.language === node && !part.isBackend)
   const site = root ?? frontend ?? parts.find(canRun) ?? parts[0]
   const api = site === frontend ? parts.find(part => part.isBackend && canRun(part)) : undefined
-  // A server in the top directory usually serves the pages that a directory below it builds.
+  // A server in the root directory usually serves the frontend that a subdirectory builds.
   const isBuilt = ({ project, language, plan, isGeneric }: Part) =>
     site === root &&
     site !== frontend &&
@@ -199,7 +220,10 @@ function proposeRoles(parts: readonly Part[]): Map<Part, Role> {
   return new Map(parts.map(part => [part, roleOf(part)]))
 }
 
-/** A manifest alone doesn't declare a server, because directories of scripts and tests have one too. */
+/**
+ * Returns true if a part looks like something that can be started. A manifest alone isn't enough,
+ * because directories of scripts and tests have manifests too.
+ */
 function canRun({ isGeneric, language, plan, project }: Part): boolean {
   return !isGeneric || (language === node && plan.web['command'] !== '') || project.has('Procfile')
 }
@@ -232,7 +256,13 @@ function addRuntimes(parts: readonly Part[], draft: Draft): void {
   }
 }
 
-/** @param done the steps that other services have. This adds its own */
+/**
+ * Returns a service's build command, and adds the Debian packages that it needs to the draft. Asks the
+ * user if the build is unclear.
+ * @param helpers The parts that aren't run, but are built together with this service.
+ * @param done The build steps that other services already run. This service's steps are added to the
+ *   set.
+ */
 async function askBuild(
   service: string,
   part: Part,
@@ -273,7 +303,7 @@ async function askBuild(
   return build || undefined
 }
 
-/** Returns the commands of a build, with the folders that they run in. */
+/** Returns a part's build commands, grouped by the directory in which they run. */
 function stepsOf({
   project,
   language,
@@ -297,7 +327,11 @@ function stepsOf({
   ]
 }
 
-/** @returns `command`, `static` or `php`, with their settings. None of them if a Procfile has only workers */
+/**
+ * Determines how a service is started, and asks the user if that is unclear.
+ * @returns the `command`, `static` or `php` setting and its related settings, or an empty object if the
+ *   Procfile only has workers.
+ */
 async function askStart(
   service: string,
   { project, plan, language }: Part,
@@ -328,7 +362,10 @@ async function askStart(
   return /^(none)?$/.test(command) ? askDirectory('static', true) : { ...plan.web, command }
 }
 
-/** Asks for the entries of `domains`. */
+/**
+ * Asks which domains or path prefixes a service should get. Returns the entries for `domains`, or
+ * undefined if the answer is empty.
+ */
 export async function askDomains(
   service: string,
   likely: string,
@@ -399,7 +436,8 @@ async function addProcess(
     service['executable_data'] = plan.executableData
   } else if (isWorker) service['scale'] = 1
   else limitReplicas(name, part, needs.database, draft)
-  // With this, gunicorn and uvicorn believe that a request came by HTTPS.
+  // `FORWARDED_ALLOW_IPS` makes gunicorn and uvicorn trust the load balancer's header that says a
+  // request arrived over HTTPS.
   const env = (service['env'] = unlessEmpty({
     ...ofBuild,
     ...(language === python && { FORWARDED_ALLOW_IPS: '*' }),
@@ -426,7 +464,11 @@ async function addProcess(
   draft.add('files', { cwd, ...files, domains: [draft.site.domain + path] })
 }
 
-/** @returns a number, the name of a variable, or `none` */
+/**
+ * Determines how a service gets its port, and asks the user if the code doesn't show it.
+ * @returns a port number, the name of the environment variable that sets the port, or `none` if the
+ *   service isn't a web server.
+ */
 function askPort(
   service: string,
   { project, plan }: Part,
@@ -450,7 +492,10 @@ function askPort(
   )
 }
 
-/** Adds one replica of each worker, and the jobs of `app.json`, as Dokku has them. */
+/**
+ * Adds a service with one replica for each worker, and a scheduled job for each `cron` entry in
+ * `app.json` (Dokku's format).
+ */
 export function addWorkers(
   { project, plan }: Part,
   language: Language | undefined,
@@ -474,7 +519,11 @@ export function addWorkers(
     draft.notes.add(`The script ${name} in app.json is left out. Run it with: muster run`)
 }
 
-/** @param language makes each command find what the build has installed. An image needs none */
+/**
+ * Returns the commands in the project's Procfile, keyed by process type.
+ * @param language Used to rewrite each command so that it finds the programs that the build installed.
+ *   Omit it for an image.
+ */
 export function procfileOf(project: Project, language?: Language): Record<string, string> {
   const lines = [...project.text('Procfile').matchAll(/^([A-Za-z0-9][\w-]*):[ \t]*(.*\S)/gm)]
   return Object.fromEntries(

@@ -1,4 +1,4 @@
-/** The things that a framework's row says about one application. */
+/** The types that describe what framework detection found out about an application. */
 import type { Draft, Service } from './draft.ts'
 import type { Language } from './languages.ts'
 import type { Project } from './project.ts'
@@ -6,73 +6,112 @@ import type { Variables } from './variables.ts'
 
 export type DatabaseKind = 'postgres' | 'mysql' | 'file' | 'elsewhere' | 'none'
 
-/** A folder with one application. */
+/** One application within a repository, and the directory that contains it. */
 export interface Part {
-  /** The name of its framework. */
+  /** The name of the application's framework. */
   readonly name: string
   readonly language: Language
-  /** True if it answers under `/api`, if the repository also has a site. */
+  /**
+   * True if the application is a backend, which is served under `/api` if the repository also has a
+   * frontend.
+   */
   readonly isBackend?: true
-  /** True if its framework is unknown. */
+  /** True if no specific framework was recognized. */
   readonly isGeneric?: true
   readonly project: Project
   readonly libraries: readonly string[]
   readonly plan: Plan
 }
 
-/** How one application is built and started. Paths begin in its folder. */
+/** How one application is built and started. Paths are relative to the application's directory. */
 export interface Plan {
-  /** Libraries that the start needs, and that the application may not name. */
+  /** Libraries that are needed to run the application but that it may not declare, such as gunicorn. */
   readonly libraries?: readonly string[]
-  /** The commands after the libraries are installed. A workspace's own build replaces only `build`. */
+  /**
+   * `generate` and then `build` run after the libraries are installed. In a workspace, the workspace's
+   * build scripts replace `build`, but `generate` still runs.
+   */
   readonly generate?: string | false
   readonly build?: readonly (string | false | undefined)[]
-  /** True if `build` covers the `package.json` of its folder. */
+  /** True if `build` already builds the frontend that the directory's `package.json` describes. */
   readonly buildsPages?: true
-  /** `command`, `static` or `php`, with `assets` and `ready`. */
+  /**
+   * The web service's settings: one of `command`, `static` or `php`, and optionally `assets` and
+   * `ready`.
+   */
   readonly web: Service
-  /** True if its own code opens the port, and so may ignore the variable PORT. */
+  /**
+   * True if the application's own code opens the port, so it may ignore the `PORT` environment
+   * variable.
+   */
   readonly choosesPort?: boolean
-  /** The path in which a static site's pages look for their files. */
+  /** The URL path under which a static site's pages expect to find their files. */
   readonly basePath?: string | undefined
-  /** The reasons why a setting has no safe default. Each one begins a question. */
+  /**
+   * For each setting that has no safe default, the reason why. The reason becomes the first sentence of
+   * the question to the user.
+   */
   readonly unknown?: Readonly<Partial<Record<'build' | 'command', string | false>>>
-  /** The comment above `build`. */
+  /** The comment to write above `build` in `muster.yaml`. */
   readonly buildComment?: string | false
-  /** Empty if it migrates at its start. Undefined if that is unknown. */
+  /**
+   * The command that migrates the database. Empty if the application migrates at startup, and undefined
+   * if the command is unknown.
+   */
   readonly migration?: string | undefined
-  /** The framework's check of its own settings, for an image. */
+  /**
+   * A command that runs the framework's check of its production settings. It is used when deploying
+   * from an image.
+   */
   readonly check?: string
   readonly env?: Readonly<Record<string, string>>
-  /** More variables, which count as if `.env.example` had them. */
+  /** Additional environment variables, which are treated as if they were in `.env.example`. */
   readonly variables?: Variables
-  /** A file with a key that cannot be replaced, because other files are encrypted with it. */
+  /**
+   * A file that holds an encryption key, and the environment variable that passes the key to the
+   * application. The key can't be regenerated, because other files are encrypted with it.
+   */
   readonly keyFile?: { readonly path: string; readonly variable: string }
   /** The database that the framework's settings declare. */
   readonly database?: DatabaseKind | undefined
-  /** True if those settings declare a database in memory. */
+  /** True if the framework's settings declare an in-memory database. */
   readonly isInMemory?: boolean
-  /** Returns the variables by which it finds a database, with examples of their values. */
+  /**
+   * Returns the environment variables that tell the application where its database is, with example
+   * values.
+   */
   readonly databaseVariables?: (kind: DatabaseKind) => Record<string, string>
   /** Returns the paths in which the framework keeps data. */
   readonly data?: (kind: DatabaseKind) => readonly string[]
   readonly publicData?: readonly string[]
   readonly executableData?: readonly string[] | undefined
-  /** The commands of its workers, by their names. */
+  /** The commands of the application's workers, keyed by worker name. */
   readonly workers?: Readonly<Record<string, string | false | undefined>>
-  /** `static` and `assets` of a folder that the application cannot serve itself, and its path in the domain. */
+  /**
+   * A directory that Muster serves because the application can't, given as its `static` and `assets`
+   * settings and the URL `path` under the domain.
+   */
   readonly files?: (Service & { readonly path: string }) | undefined
-  /** A thing that the user must change in the code. It does not hold for a Dockerfile, which may have solved it. */
+  /**
+   * A problem that the user must fix in the code. It isn't reported when deploying from a Dockerfile,
+   * which may already work around it.
+   */
   readonly problem?: string | false
-  /** Completes a process, when its needs are known. */
+  /**
+   * Makes the final changes to a service that runs as a process, once its database and environment
+   * variables are known.
+   */
   readonly finish?: (service: Service, needs: Needs, draft: Draft) => Promise<void>
 }
 
 export interface Needs {
   readonly database: DatabaseKind
   readonly env: Record<string, string>
-  /** The declared paths with data. Undefined if there are none, and empty if all data is in DATA_DIR. */
+  /**
+   * The paths in which the application stores data. Undefined if it has no data, and empty if all of
+   * its data is in `DATA_DIR`.
+   */
   readonly data: readonly string[] | undefined
-  /** The declared variable that takes its port. */
+  /** The declared environment variable from which the application reads its port. */
   readonly portVariable: string | undefined
 }

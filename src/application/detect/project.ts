@@ -1,13 +1,16 @@
-/** Reads what a folder of an application's code says about itself. It runs nothing, and follows no link. */
+/**
+ * Inspects the files in one directory of an application's code. It never runs any code or follows
+ * symlinks.
+ */
 import { posix } from 'node:path'
 import { DockerfileParser } from 'dockerfile-ast'
 import { messageOf, UsageError } from '../../base/tools/index.ts'
 
-/** A version that a file asks for. */
+/** A version requirement that a file in the repository declares. */
 export interface Requirement {
   /** The file's path in the repository. */
   readonly from: string
-  /** The range of versions, in the words of that file. */
+  /** The range of versions, exactly as that file writes it. */
   readonly range: string
 }
 
@@ -23,13 +26,16 @@ export interface Manifest {
   readonly devDependencies?: Readonly<Record<string, string>>
 }
 
-/** A larger file is data, or was generated. Only a lock file may be as large as this. */
+/**
+ * Size limits for reading files. A source file above `source` is assumed to be data or generated code.
+ * The `any` limit is much higher, because lock files can be that large.
+ */
 const BYTES_MAX = { source: 256 * 1024, any: 32 * 2 ** 20 }
 const PATHS_MAX = 20_000
 const SOURCE = /(?<![._](test|spec|min|config))\.([cm]?[jt]s|py|go)$|^bin\/www$/
 const NOT_OWN =
   /(^|\/)(\.(?!(git)?keep$)[^/]*|node_modules|vendor|venv|env|dist|build|target|tests?|__tests__|spec|e2e)$|^(docs?|examples?)$/
-/** The lock files, by the order in which they count. */
+/** Maps each lock file to its package manager, in order of precedence. */
 const LOCK_FILES = {
   'pnpm-lock.yaml': 'pnpm',
   'yarn.lock': 'yarn',
@@ -38,9 +44,9 @@ const LOCK_FILES = {
   'bun.lockb': 'bun',
 } as const
 
-/** Reads the files of a repository. Each path is relative to its root. */
+/** Reads the files of a repository. All paths are relative to the repository's root. */
 export interface ProjectFiles {
-  /** Returns undefined if there is nothing at that path. It follows no link. */
+  /** Returns undefined if the path doesn't exist. Doesn't follow symlinks. */
   stat(
     path: string,
   ): { isFile(): boolean; isDirectory(): boolean; isSymbolicLink(): boolean; size: number } | undefined
@@ -49,7 +55,7 @@ export interface ProjectFiles {
 }
 
 export class Project {
-  /** The path of this folder in the repository. `.` is its root. */
+  /** The path of this directory within the repository, or `.` for the root. */
   readonly path: string
   readonly #files: ProjectFiles
   #paths: readonly string[] | undefined
@@ -75,30 +81,36 @@ export class Project {
     return this.#stats(name)?.isSymbolicLink() === true
   }
 
-  /** Returns the first of these files or folders that exists. */
+  /** Returns the first of these files or directories that exists. */
   first(...names: string[]): string | undefined {
     return names.find(name => this.has(name))
   }
 
-  /** Returns this folder, or the nearest one above it, that has one of these files. */
+  /**
+   * Returns the closest directory that contains one of these files, searching from this directory up to
+   * the repository's root.
+   */
   nearest(...names: string[]): Project | undefined {
     if (this.first(...names) !== undefined) return this
     return /^[./]/.test(this.path) ? undefined : this.in('..').nearest(...names)
   }
 
-  /** Returns the texts of those files that exist, one after the other. */
+  /** Returns the contents of the given files, joined by newlines. Missing files are skipped. */
   text(...names: string[]): string {
     const read = (name: string) => {
       const stats = this.#stats(name)
       if (!stats?.isFile() || stats.size > BYTES_MAX.any) return []
       const bytes = this.#files.read(posix.join(this.path, name))
-      // `pip freeze` writes UTF-16 in PowerShell.
+      // Also accept UTF-16, which is what `pip freeze` produces in PowerShell.
       return bytes.toString(bytes[0] === 0xff ? 'utf16le' : 'utf8').replace(/^\uFEFF|\r/g, '')
     }
     return names.flatMap(read).join('\n')
   }
 
-  /** Returns an empty object if the file is missing. @throws UsageError */
+  /**
+   * Parses a JSON file, or returns an empty object if the file is missing.
+   * @throws UsageError if the file isn't valid JSON.
+   */
   json<T extends object>(name: string): Partial<T> {
     try {
       return JSON.parse(this.text(name) || '{}') ?? {}
@@ -107,20 +119,26 @@ export class Project {
     }
   }
 
-  /** Returns the names of the files and folders in a folder, in order. */
+  /** Returns the sorted names of a directory's entries. */
   list(folder = '.'): string[] {
     return this.#stats(folder)?.isDirectory()
       ? this.#files.list(posix.join(this.path, folder)).sort()
       : []
   }
 
-  /** Returns the paths of the application's own files and folders that match. Those near the root come first. */
+  /**
+   * Returns the paths of the files and directories that match `pattern`, with the shallowest first.
+   * Dependencies, build output, tests and hidden files are skipped.
+   */
   find(pattern: RegExp): string[] {
     this.#paths ??= this.#walk()
     return this.#paths.filter(path => pattern.test(path))
   }
 
-  /** Returns the first match in each source file. It is only for an entry point: all else is declared, or asked. */
+  /**
+   * Returns the first match of `pattern` in each source file. Use this only to find an entry point.
+   * Everything else should come from declarations or from asking the user.
+   */
   search(pattern: RegExp): { readonly file: string; readonly match: RegExpExecArray }[] {
     return this.find(SOURCE).flatMap(file => {
       const match = Number(this.#stats(file)?.size) < BYTES_MAX.source && pattern.exec(this.text(file))
@@ -132,7 +150,10 @@ export class Project {
     return this.json<Manifest>('package.json')
   }
 
-  /** Returns the Node for a file without `runtimes.node`. The files of version managers beat `engines`. */
+  /**
+   * Returns the Node version that the project requires, which applies if `muster.yaml` doesn't set
+   * `runtimes.node`. `.nvmrc` and `.node-version` take precedence over `engines` in `package.json`.
+   */
   nodeVersion(): Requirement | undefined {
     const files = ['.nvmrc', '.node-version']
     const own = this.nearest(...files)
@@ -144,7 +165,10 @@ export class Project {
     return /^[./]/.test(this.path) ? undefined : this.in('..').nodeVersion()
   }
 
-  /** Returns the package manager, and the folder of its lock file. The range is empty if any version will do. */
+  /**
+   * Returns the project's package manager, and the directory that contains its lock file (`locked`).
+   * `range` is empty if any version will do.
+   */
   packageManager(): Requirement & {
     readonly name: 'npm' | 'pnpm' | 'yarn' | 'bun'
     readonly locked: Project | undefined
@@ -180,7 +204,10 @@ export class Project {
   }
 }
 
-/** Returns some instructions of a Dockerfile, each as one line. @param names such as `CMD|ENTRYPOINT` */
+/**
+ * Returns the Dockerfile's instructions that have one of the given keywords, each as a single line.
+ * @param names The keywords, separated by `|`, such as `CMD|ENTRYPOINT`.
+ */
 export function instructionsIn(dockerfile: string, names: string): string[] {
   return DockerfileParser.parse(dockerfile)
     .getInstructions()
@@ -189,7 +216,10 @@ export function instructionsIn(dockerfile: string, names: string): string[] {
     .map(line => line.replaceAll('\n', ' '))
 }
 
-/** Returns the versions of a package manager that read a lock file without changing it. */
+/**
+ * Returns the version range of a package manager that can read the given lock file without rewriting
+ * it, or an empty string if any version can.
+ */
 function rangeOfLock(name: string, lock: string): string {
   if (name === 'yarn') {
     const format = /^__metadata:\n +version: (\d+)/m.exec(lock)?.[1]

@@ -1,4 +1,7 @@
-/** test/package/gallery.ts deploys one application of each framework. These tests have the variants. */
+/**
+ * These tests cover the variants of each framework. test/package/gallery.ts deploys one real
+ * application per framework.
+ */
 import { spawnSync } from 'node:child_process'
 import { chmodSync } from 'node:fs'
 import { expect, test } from 'vitest'

@@ -1,4 +1,7 @@
-/** Proposes an application's first file, from what its repository declares and what the user answers (docs/decisions/0077). */
+/**
+ * Proposes an application's first `muster.yaml`, based on what its repository declares and on the
+ * user's answers (docs/decisions/0077).
+ */
 import { DockerfileParser } from 'dockerfile-ast'
 import { messageOf, UsageError } from '../../base/tools/index.ts'
 import { APPLICATION_FILE, readApplication } from '../file/file.ts'
@@ -19,21 +22,24 @@ const FOR_DEVELOPMENT = 'seems to be for development'
 const OF_OTHER_TOOLS =
   /^(\.envrc.*|(fly|netlify|nixpacks)\.toml|(vercel|railpack|railway)\.json|render\.yaml|Caddyfile|Staticfile)$/
 
-/** One way to run a repository. */
+/** One way to run a repository: with a Compose file, with a Dockerfile, or directly from its code. */
 interface Source {
   readonly kind: SourceKind
   readonly label: string
-  /** The reason why it is unlikely to work in production. */
+  /**
+   * The reason why this source is unlikely to work in production, or undefined if no problem was found.
+   */
   readonly flaw: string | undefined
-  /** True for a Compose file that builds the code. */
+  /** True if the source is a Compose file that builds an image from the repository's code. */
   readonly builds?: boolean
   readonly add: () => Promise<void>
 }
 
 /**
- * Fills a draft. Each folder gets one, also if it tells nothing.
- * @param kind the only kind of source that may be used
- * @throws UsageError if a file cannot be read, or if there is no source of that kind
+ * Chooses how to run the repository, and adds the resulting services to `draft`. This produces a draft
+ * even for a directory in which nothing is recognized.
+ * @param kind If given, only sources of this kind are considered.
+ * @throws UsageError if a file cannot be read, or if there is no source of that kind.
  */
 export async function propose(project: Project, draft: Draft, kind?: SourceKind): Promise<void> {
   const parts = partsOf(project, draft)
@@ -43,7 +49,8 @@ export async function propose(project: Project, draft: Draft, kind?: SourceKind)
   const isUsable = (source: Source) =>
     source.kind === 'code' ? hasCode || all.length === 1 : !hasCode || draft.laptop.docker !== undefined
   const isKnown = parts.some(part => !part.isGeneric)
-  // Most Compose files are written for development, so the name of one must say otherwise.
+  // The lowest rank is preferred. Most Compose files are written for development, so a Compose file
+  // only ranks first if its name contains "prod".
   const ranks = { dockerfile: 1, code: isKnown ? 2 : 4, compose: 3 }
   const rankOf = (source: Source) =>
     source.flaw ? 5 : source.label.includes('prod') ? 0 : ranks[source.kind]
@@ -95,7 +102,10 @@ async function addSubdomains(project: Project, draft: Draft): Promise<void> {
   draft.dnsHook = hook.includes('/') ? hook : `./${hook}`
 }
 
-/** Marks what a deploy would refuse, and each variable that it would take from the shell. */
+/**
+ * Validates the draft as a deploy would, and records the problems in `draft.open`. An environment
+ * variable that would be read from the user's shell also counts as a problem.
+ */
 function checkFile(draft: Draft): void {
   const variables = new Proxy(draft.secrets, {
     get(secrets, name: string) {
@@ -146,6 +156,10 @@ async function sourcesOf(
   ]
 }
 
+/**
+ * Returns the reason why a Dockerfile is unlikely to work in production, or undefined if no problem is
+ * found.
+ */
 function findFlaw(project: Project, dockerfile: string): string | undefined {
   const text = project.text(dockerfile)
   if (/dev|test/.test(dockerfile) || DEVELOPMENT.test(instructionsIn(text, 'CMD').at(-1) ?? ''))

@@ -1,4 +1,7 @@
-/** The row of Spring Boot. A variable such as SERVER_PORT beats the property `server.port`. */
+/**
+ * Detects how to run a Spring Boot application. In Spring, an environment variable such as
+ * `SERVER_PORT` overrides the corresponding property, `server.port`.
+ */
 import { parseAllDocuments } from 'yaml'
 import { parseEnvFile } from '../../base/tools/index.ts'
 import { isRecord } from '../../config/settings.ts'
@@ -27,7 +30,8 @@ export function springPlan(project: Project): Plan {
   const isInMemory = url === '' ? hasH2 : /:mem(ory)?:/.test(url)
   const migrates = libraries.some(name => /flyway|liquibase/.test(name))
   const schema = properties['SPRING_JPA_HIBERNATE_DDLAUTO'] ?? (hasH2 && !migrates ? 'create' : '')
-  // `create` and `create-drop` empty the database at each start.
+  // Hibernate's `create` and `create-drop` modes empty the database at every start, so use `update`
+  // instead.
   const keepsTables = schema.includes('create') && { SPRING_JPA_HIBERNATE_DDLAUTO: 'update' }
   const inFile = url.startsWith('jdbc:sqlite') ? url : `jdbc:h2:file:app${/;.*/.exec(url)?.[0] ?? ''}`
   return {
@@ -62,7 +66,10 @@ export function springPlan(project: Project): Plan {
   }
 }
 
-/** Returns the properties of the active profile, by the names of their variables. */
+/**
+ * Returns the Spring properties of the active profile, keyed by the names of the corresponding
+ * environment variables, such as `SERVER_PORT`.
+ */
 function propertiesOf(project: Project): Record<string, string> {
   const flat = (value: unknown, path: string[]): [string, string][] =>
     isRecord(value)

@@ -1,4 +1,4 @@
-/** Gives a value for production to each variable that a repository declares. */
+/** Chooses a production value for each environment variable that a repository declares. */
 import { posix } from 'node:path'
 import { DockerfileParser } from 'dockerfile-ast'
 import { parseEnvFile } from '../../base/tools/index.ts'
@@ -6,11 +6,14 @@ import { type Draft, type Site, unlessEmpty, wordsOf } from './draft.ts'
 import type { Project } from './project.ts'
 
 export interface Variable {
-  /** The value for development. It can have `${OTHER}`. */
+  /** The value used in development. It can refer to another environment variable as `${OTHER}`. */
   readonly value: string
-  /** True if the value is the user's own, and not in the repository. */
+  /**
+   * True if the value comes from an untracked file on the user's machine, and isn't published in the
+   * repository.
+   */
   readonly isPrivate?: boolean
-  /** True if it is declared as a secret that can have any value. */
+  /** True if the environment variable is declared as a secret for which any random value works. */
   readonly isGenerated?: boolean
   readonly isRequired?: boolean
 }
@@ -20,13 +23,19 @@ export const DATA_NAME =
   /(^|[/_.-])(data|db|database|uploads?|media|storage|attachments|avatars)$|\.(db|sqlite3?)$/i
 export const EXAMPLE_FILE =
   /^(\.?env(\.local|\.prod\w*)?[._-](example|sample|template|dist|defaults?)|\.?(example|sample|template)\.env)$/
-/** Matches the password in an address, or in a text such as `Host=db;Password=x`. */
+/** Matches the password in a URL, or in a connection string such as `Host=db;Password=x`. */
 export const URL_PASSWORD = /(?<=:\/\/[^\s:/@]*:)[^\s/]+(?=@)|(?<=\b(?:password|pwd)=)[^\s;&]+/i
 const SECRET_WORD = /(SECRETS?|PASS(WORD|WD|PHRASE)?|PWD?|TOKEN|KEYS?|SALT|PEPPER|(^|_)PIN)([_.-]|$)/i
-/** Matches the name of a setting that is only about a secret. */
+/**
+ * Matches names that mention a secret although their value isn't secret, such as `PUBLIC_KEY` or
+ * `TOKEN_TTL`.
+ */
 const ABOUT_SECRET =
   /PUBLIC|PUBLISHABLE|^(VITE|REACT_APP)_|EXPIR|[_.-](UR[LI]|ENDPOINT|FILE|PATH|DIR|NAME|TYPE|ALG\w*|HEADER|PREFIX|ISSUER|AUDIENCE|LENGTH|SIZE|ROUNDS|TTL|AGE|\w*TIME\w*|DURATION|MS|SECONDS|MINUTES|HOURS|DAYS)$/i
-/** Nobody else needs to know these, so a random value is right. */
+/**
+ * Matches the names of secrets that only the application itself needs to know, so that Muster can
+ * generate random values for them.
+ */
 export const OWN_SECRET =
   /^((DJANGO|FLASK|APP|AUTH|NEXTAUTH|BETTER_AUTH|PAYLOAD|ACCESS|REFRESH|(ACCESS_|REFRESH_)?TOKEN)_)?SECRET(_?KEY)?(_BASE)?$|^APP_KEYS?$|(^|_)(JWT|SESSION|COOKIE|CSRF|ENCRYPTION|FERNET)(?!\w*PRIVATE)|SALT$|PEPPER$/
 const LOGIN_PASSWORD =
@@ -44,7 +53,10 @@ export function isSecret(name: string, value: string): boolean {
   )
 }
 
-/** True for the address of a server that the user works with, and that is not on his computer. */
+/**
+ * Returns true if the value is the address of a remote server (not on the user's machine), and comes
+ * from the user's untracked env file.
+ */
 export function isRemote({ value, isPrivate }: Variable): boolean {
   return (
     isPrivate === true &&
@@ -52,7 +64,11 @@ export function isRemote({ value, isPrivate }: Variable): boolean {
   )
 }
 
-/** Reads a file of variables, over its example. A value that the example has is published, wherever it is. */
+/**
+ * Reads the environment variables in an env file, with its example files (such as `.env.example`)
+ * supplying defaults. A value counts as private only if the env file is untracked and no example file
+ * has the same value.
+ */
 export function variablesIn(project: Project, path: string, { laptop }: Draft): Variables {
   const [folder, name] = [
     laptop.files.in(posix.join(project.path, posix.dirname(path))),
@@ -76,7 +92,10 @@ export function variablesIn(project: Project, path: string, { laptop }: Draft): 
   )
 }
 
-/** Reads the `ENV` of a Dockerfile. It leaves out what is only about the image: its tools, its user, its port and its folders of code. */
+/**
+ * Reads the `ENV` instructions of the project's Dockerfile. Omits environment variables that only
+ * concern the image, such as those for its tools, user, port and code directories.
+ */
 export function variablesOfDockerfile(project: Project): Variables {
   const path = project.first('Dockerfile', 'docker/Dockerfile', '.docker/Dockerfile') ?? ''
   const pairs = DockerfileParser.parse(project.text(path))
@@ -97,7 +116,7 @@ export function variablesOfDockerfile(project: Project): Variables {
   )
 }
 
-/** Reads the variables of Heroku's `app.json`. */
+/** Reads the environment variables that Heroku's `app.json` declares. */
 export function variablesOfApp(project: Project): Variables {
   type Entry = string | { value?: string; generator?: string; required?: boolean } | null
   const entries = Object.entries(project.json<{ env: Record<string, Entry> }>('app.json').env ?? {})
@@ -117,8 +136,10 @@ export function variablesOfApp(project: Project): Variables {
 }
 
 /**
- * Returns `env` with each of these variables. No secret of the repository is among the values.
- * @param decided texts for `env` that beat the declared values
+ * Builds a service's `env` setting with a production value for each of `variables`, asking the user
+ * where necessary. Secrets that are published in the repository are never used as values.
+ * @param owner What the environment variables belong to, as it is named in the question to the user.
+ * @param decided Entries of `env` that are already decided. They override the declared values.
  */
 export async function envFor(
   owner: string,
@@ -156,7 +177,8 @@ export async function envFor(
     const { value = '' } = variables[name] ?? {}
     const before = env[name] ?? ''
     if (chosen.includes(name)) env[name] = await askValue(name, value, draft)
-    // An empty password may let everyone in. Any other empty secret usually turns a feature off.
+    // Generate a login password even if its declared value is empty, because an empty password may let
+    // everyone in. Other empty secrets stay empty, because that usually just turns a feature off.
     else if (isSecret(name, value) && (value !== '' || LOGIN_PASSWORD.test(name)))
       env[name] = draft.newSecret(name, value)
     else
@@ -179,7 +201,11 @@ export async function envFor(
   return env
 }
 
-/** @returns the text for `env` */
+/**
+ * Asks the user for the value of an environment variable, unless the draft already has a secret of that
+ * name.
+ * @returns The string to put in `env`, which is either the escaped value or a reference to a secret.
+ */
 export async function askValue(name: string, example: string, draft: Draft): Promise<string> {
   if (draft.hasSecret(name)) return draft.newSecret(name)
   if (isSecret(name, '')) {
@@ -198,20 +224,30 @@ export async function askValue(name: string, example: string, draft: Draft): Pro
   )
 }
 
-/** Returns the text in `env` for a value that the user has typed. */
+/**
+ * Converts a value that the user typed to the string to put in `env`. A sensitive value is stored as a
+ * secret in the draft, and a reference to that secret is returned.
+ */
 export function textFor(name: string, value: string, draft: Draft): string {
   const isHidden = isSecret(name, value) || URL_PASSWORD.test(value) || /DSN|WEBHOOK/.test(name)
   return isHidden && value !== '' ? draft.secret(name, value) : escaped(value)
 }
 
+/**
+ * Doubles every `$`, so that `muster.yaml` doesn't interpret it as a reference to an environment
+ * variable.
+ */
 export function escaped(value: string): string {
   return value.replaceAll('$', () => '$$')
 }
 
-/** Replaces a value that is right only on a developer's computer. */
+/**
+ * Converts a development value, such as `DEBUG=true` or a localhost URL, to its production equivalent.
+ * Other values are returned unchanged.
+ */
 export function productionValueOf(name: string, value: string, site: Site): string {
   const { origin } = site
-  // Django takes a first dot for all subdomains.
+  // In Django's `ALLOWED_HOSTS`, a leading dot matches all subdomains.
   const hostname = (site.hasSubdomains && name.endsWith('ALLOWED_HOSTS') ? '.' : '') + site.hostname
   if (/(^|_)DEBUG(_MODE)?$/.test(name))
     return value

@@ -1,4 +1,7 @@
-/** Reads which versions of a language a repository declares. Each range is turned into npm's notation. */
+/**
+ * Reads the language versions that a repository declares, and converts each version range to npm's
+ * semver notation.
+ */
 import { posix } from 'node:path'
 import minVersion from 'semver/ranges/min-version.js'
 import validRange from 'semver/ranges/valid.js'
@@ -11,23 +14,29 @@ export type LanguageName = RuntimeName | 'php'
 
 export interface Declaration extends Requirement {
   readonly language: LanguageName
-  /** True if the file only says what the developer has. Another version often works, too. */
+  /**
+   * True if the declaration is only a preference, because the file (such as `.nvmrc`) just records the
+   * version that the developer uses. Other versions often work too.
+   */
   readonly isWish: boolean
 }
 
-/** A file, and a function that returns its ranges. */
+/** A file name, and a function that extracts the version ranges from that file. */
 type Reader = readonly [string, (text: string, folder: Project) => (string | undefined)[]]
 
 /** The names of Node's LTS lines, from Node 12 on. */
 const LTS_NAMES = ['erbium', 'fermium', 'gallium', 'hydrogen', 'iron', 'jod', 'krypton', 'lithium']
 const JAVA_LTS = [8, 11, 17, 21, 25]
-/** Each supported system fits these. */
+/**
+ * The version ranges to use if a repository declares none. Every supported operating system satisfies
+ * these ranges.
+ */
 const UNDECLARED = { bun: '1', python: '>=3.11', ruby: '>=3.1', go: '>=1.19', java: '>=17' }
 const FIRST_WORD = /^\s*([^#\s]+)/m
 const POM = /<(?:java\.version|(?:maven\.compiler\.)?(?:release|target|source))>\s*(?:1\.)?(\d+)\s*</
 const REQUIRES_PYTHON = /^(?:requires-)?python\s*=\s*["']([^"']+)/m
 
-/** A tool refuses to work without these versions. */
+/** The readers for strict version requirements, which a tool refuses to run without. */
 const NEEDS: Readonly<Record<LanguageName, readonly Reader[]>> = {
   node: [['package.json', (_, { manifest }) => [manifest.engines?.['node']]]],
   bun: [['package.json', (_, { manifest }) => [manifest.engines?.['bun']]]],
@@ -76,13 +85,19 @@ const WISHES: Readonly<Record<LanguageName, readonly Reader[]>> = {
     ...versionFiles('java', ['.java-version'], javaOf),
     reader('.sdkmanrc', /^java\s*=\s*(\S+)/m, javaOf),
     reader('system.properties', /^java\.runtime\.version\s*=\s*(\S+)/m, javaOf),
-    // Plugins of the compiler, such as Lombok, fail on a Java that is newer than they are.
+    // Prefer the oldest LTS version that is new enough, because compiler plugins such as Lombok fail on
+    // a Java version that is newer than they are.
     reader('pom.xml', POM, least => String(JAVA_LTS.find(lts => lts >= Number(least)) ?? least)),
   ],
   php: [],
 }
 
-/** Returns the text for `runtimes`. @param laptopNode the major version of this computer's Node */
+/**
+ * Chooses the version range to write into the `runtimes` setting for a language, based on what the
+ * repository declares.
+ * @param laptopNode The major version of Node on the user's machine. For Node, the allowed version
+ *   nearest to it is chosen.
+ */
 export function runtimeFor(name: RuntimeName, folders: readonly Project[], laptopNode: string): string {
   const range = intersection(declarationsFor(name, folders).map(each => each.range)) ?? '*'
   if (name === 'node') return nearestLine(name, range, laptopNode)
@@ -93,7 +108,7 @@ export function declarationsOf(folders: readonly Project[]): Declaration[] {
   return [...RUNTIME_NAMES, 'php' as const].flatMap(name => declarationsFor(name, folders))
 }
 
-/** Returns the folders of the code in which an application's processes run. */
+/** Returns the directories of the repository in which an application's processes run. */
 export function processFoldersOf({ services }: ApplicationSpec, code: Project): Project[] {
   const working = services.filter(
     service => !isContainer(service) && (service.static === undefined || service.build !== undefined),
@@ -101,14 +116,21 @@ export function processFoldersOf({ services }: ApplicationSpec, code: Project): 
   return [...new Set(working.map(({ settings }) => settings.cwd ?? '.'))].map(cwd => code.in(cwd))
 }
 
-/** Replaces nvm's names, such as `lts/*` and `lts/iron`. */
+/**
+ * Converts an nvm alias, such as `lts/*` or `lts/iron`, to a version range. Any other string is
+ * returned unchanged.
+ */
 export function nodeRangeOf(text: string): string {
   const index = LTS_NAMES.indexOf(text.toLowerCase().replace('lts/', ''))
   if (index !== -1) return String(12 + 2 * index)
   return /^(lts(\/\*)?|node|stable|latest|current)$/.test(text) ? '*' : text
 }
 
-/** One version fits all that are returned. In a conflict, a need beats a wish, and then the nearer file wins. */
+/**
+ * Lists the version declarations for a language, omitting those that conflict, so that one version can
+ * satisfy them all. In a conflict, a strict requirement wins over a preference, and after that the file
+ * in the nearer directory wins.
+ */
 function declarationsFor(language: LanguageName, folders: readonly Project[]): Declaration[] {
   const found: Declaration[] = []
   let common = '*'
@@ -141,7 +163,10 @@ function reader(
   return [file, text => pattern.exec(text)?.slice(1).map(convert) ?? []]
 }
 
-/** Reads the files of mise and asdf, and the language's own. @param tool a pattern for its name */
+/**
+ * Returns the readers for the version files of mise and asdf, and for the language's own version files.
+ * @param tool A regular expression for the language's name in mise and asdf.
+ */
 function versionFiles(
   tool: string,
   own: readonly string[],
@@ -158,38 +183,51 @@ function versionFiles(
   ]
 }
 
-/** Leaves the patch out, so that a version with security fixes fits. A name such as `latest` gives undefined. */
+/**
+ * Returns a version without its patch number, so that later security fixes also match. Returns
+ * undefined for an alias such as `latest`.
+ */
 function minorOf(text = ''): string | undefined {
   return /^(?:v|c?python[-@]|ruby-)?(\d+(?:\.\d+)?)/.exec(text)?.[1]
 }
 
-/** Reads texts such as `temurin-21.0.2`, `21.0.2-tem` and `1.8`. */
+/** Extracts the major Java version from a string such as `temurin-21.0.2`, `21.0.2-tem` or `1.8`. */
 function javaOf(text: string): string | undefined {
   return /(?:^|-)(?:1\.)?(\d+)/.exec(text)?.[1]
 }
 
-/** Converts a range of pip, Poetry or Bundler. Versions that `!=` excludes stay in it. */
+/**
+ * Converts a pip, Poetry or Bundler version range to npm's notation. Exclusions with `!=` are ignored.
+ */
 function npmRangeOf(text: string): string {
   return text
     .replace(/!=\s*[\d.*]+|,/g, ' ')
     .replace(/~[=>]\s*(?=\d+\.\d+\.\d)/g, '~')
     .replace(/~[=>]\s*/g, '^')
-    .replace(/(>|<=|==)\s*(\d+\.\d+)(?![.\d])/g, '$1$2.0') // for npm, 3.9 is each 3.9.x
+    .replace(/(>|<=|==)\s*(\d+\.\d+)(?![.\d])/g, '$1$2.0') // npm would read 3.9 as any 3.9.x
     .replace(/==+\s*|\.\*/g, '')
     .replace(/\s+/g, ' ')
     .trim()
 }
 
+/**
+ * Returns the Node version ranges that the direct dependencies require, according to
+ * `package-lock.json`.
+ */
 function nodeOfLibraries(folder: Project): (string | undefined)[] {
   const { packages = {} } = folder.json<{ packages: Record<string, Manifest> }>('package-lock.json')
   const { dependencies, devDependencies } = folder.manifest
-  // The newest version of a line fits, so its minor version is no reason for a note.
+  // Keep only the major versions. The newest release of a major version satisfies the range, so a minor
+  // version isn't worth a note to the user.
   return Object.keys({ ...dependencies, ...devDependencies }).map(name =>
     packages[`node_modules/${name}`]?.engines?.['node']?.replace(/(\d+)\.[\d.x]+/g, '$1'),
   )
 }
 
-/** Bundler insists on the patch, also if the Gemfile takes it from another file. */
+/**
+ * Returns the Ruby version range that a Gemfile requires. The patch number is kept because Bundler
+ * enforces it, even if the Gemfile reads the version from another file.
+ */
 function rubyOfGemfile(text: string, folder: Project): (string | undefined)[] {
   const line = /^ruby[ (]([^#\n]*)/m.exec(text)?.[1] ?? ''
   const [file] = /\.ruby-version|\.tool-versions/.exec(line) ?? []
@@ -198,7 +236,11 @@ function rubyOfGemfile(text: string, folder: Project): (string | undefined)[] {
   return [npmRangeOf(quoted.replace(/["']/g, ''))]
 }
 
-/** With `config.platform`, Composer checks only the lower bounds against the real PHP. */
+/**
+ * Returns the PHP version range that each Composer package requires. If `config.platform` sets a PHP
+ * version, only the lower bounds are returned, because Composer then checks only those against the
+ * installed PHP.
+ */
 function phpOf(packages: readonly { require?: { php?: string } }[], folder: Project): string[] {
   const { config } = folder.json<{ config: { platform?: { php?: string } } }>('composer.json')
   return packages.map(each => {

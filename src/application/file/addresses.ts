@@ -1,20 +1,31 @@
-/** Lets the services of an application reach each other by name, from any host. Pure. */
+/**
+ * Lets the services of an application reach each other by name, from any host. This file does no I/O.
+ */
 import { createHash } from 'node:crypto'
 import { formatAddress } from '../../base/tools/index.ts'
 import { containerKeys } from '../../host/supervisor/schema.ts'
 import { isContainer } from '../../replicas/applications/index.ts'
 import { type ApplicationService, type ApplicationSpec, poolOf } from './file.ts'
 
-/** The ports of hosts that lead into containers. Kubernetes has the same range for its node ports. */
+/**
+ * The range of host ports on which containers are published. Kubernetes uses the same range for its
+ * node ports.
+ */
 const HOST_PORTS = { first: 30_000, count: 2_768 }
 
-/** Returns the names of the variables with a service's address. Kubernetes has the same ones. */
+/**
+ * Returns the names of the environment variables that hold a service's address, such as
+ * `DB_SERVICE_HOST` and `DB_SERVICE_PORT`. Kubernetes uses the same names.
+ */
 export function addressVariablesOf({ name }: ApplicationService): [host: string, port: string] {
   const prefix = name.toUpperCase().replaceAll('-', '_')
   return [`${prefix}_SERVICE_HOST`, `${prefix}_SERVICE_PORT`]
 }
 
-/** True if a service has one address: it has a port, and one instance. The balancers lead to those with a pool. */
+/**
+ * Returns true if a service has a single fixed address, which requires a fixed port and exactly one
+ * replica. A service with a pool doesn't count, because it is reached through the load balancers.
+ */
 export function hasAddress(service: ApplicationService): boolean {
   const { port, scale } = service.settings
   const isSingle = service.hosts.length === 1 && scale === undefined
@@ -22,9 +33,12 @@ export function hasAddress(service: ApplicationService): boolean {
 }
 
 /**
- * Chooses a port of its host for each container with an address, unless its `ports` name one.
- * @param running the ports of the active release. They stay, because a change would restart a database
- * @param taken the ports of the other applications
+ * Chooses a host port for each container that has a fixed address, unless its `ports` setting already
+ * publishes one.
+ * @param running The host ports of the active release, by service name. They are kept, because changing
+ *   a port would restart a database.
+ * @param taken The host ports that other applications use.
+ * @returns The host ports, by service name.
  */
 export function hostPortsFor(
   application: ApplicationSpec,
@@ -35,7 +49,8 @@ export function hostPortsFor(
   const used = new Set([...taken, ...Object.values(running)])
   for (const service of application.services) {
     if (!hasAddress(service) || !isContainer(service) || ownPortOf(service) !== undefined) continue
-    // Two first deploys at the same time do not know of each other.
+    // Start the search at a hash of the names. This makes a collision unlikely if two applications are
+    // first deployed at the same time, when neither can see the other's ports.
     const start = createHash('sha256').update(`${application.name} ${service.name}`).digest()
     const candidates = Array.from(
       { length: HOST_PORTS.count },
@@ -51,9 +66,10 @@ export function hostPortsFor(
 }
 
 /**
- * Publishes the ports, and puts the addresses into the variables of the services. A pulled image gets only those
- * that its `env` uses, so a new service restarts no database.
- * @param ipOf returns the address of a host in the cluster
+ * Returns the application with its containers' ports published, and with the services' addresses added
+ * to each service's environment variables. A service that runs a pulled image only gets the addresses
+ * that its `env` refers to, so that adding a service doesn't restart a database.
+ * @param ipOf Returns a host's IP address within the cluster.
  */
 export function withAddresses(
   application: ApplicationSpec,
@@ -86,7 +102,10 @@ export function withAddresses(
   return { ...application, services }
 }
 
-/** Returns the port of the host that a container's `ports` give to its `port`. */
+/**
+ * Returns the host port on which a container's `ports` setting publishes its `port` on all interfaces,
+ * or undefined if there is no such TCP mapping.
+ */
 function ownPortOf({ settings }: ApplicationService): number | undefined {
   const mappings = containerKeys.ports.safeParse(settings.ports).data ?? []
   return mappings.find(

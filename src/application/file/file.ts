@@ -1,4 +1,7 @@
-/** Reads the `muster.yaml` of an application's repository. It has the hosts' settings, plus its name and its hosts. Pure. */
+/**
+ * Parses the `muster.yaml` in an application's repository. It has the same settings as the agent's
+ * configuration, plus the application's name and hosts. This file does no I/O.
+ */
 import validRange from 'semver/ranges/valid.js'
 import * as z from 'zod'
 import { PROTECTION_KEYS, visitorLimits } from '../../balancer/haproxy/config/schema.ts'
@@ -31,7 +34,10 @@ import { backup, type Backup } from '../../replicas/backups/schema.ts'
 import { RUNTIME_NAMES } from './runtimes.ts'
 
 export const APPLICATION_FILE = 'muster.yaml'
-/** Has values for the `${NAME}` in an application's file. It never leaves the laptop. */
+/**
+ * The file with the values for the `${NAME}` references in `muster.yaml`. It never leaves the user's
+ * machine.
+ */
 export const VARIABLES_FILE = '.env.muster'
 
 const destination = line.regex(/^[^\s-]\S*$/, 'must be an SSH destination, such as root@203.0.113.10')
@@ -42,7 +48,7 @@ const ownPath = line.regex(
   "must be a path inside the application's directory",
 )
 
-/** YAML would read 3.10 as the number 3.1. */
+/** The version must be quoted, because YAML would read 3.10 as the number 3.1. */
 const RANGE = 'must be a version or a range in quotes, such as "3.13" or ">=1.22"'
 const range = z.string(RANGE).refine(written => /\d/.test(written) && validRange(written), RANGE)
 
@@ -124,7 +130,7 @@ const dockerBuild = settings({
   args: z.record(text, text).default({}).describe("Values for the Dockerfile's `ARG` instructions."),
 })
 
-/** The keys that a service has only in this file. */
+/** The service settings that exist only in `muster.yaml`, and not in the agent's configuration. */
 export const APPLICATION_KEYS = {
   hosts: destinations
     .optional()
@@ -187,7 +193,10 @@ export const APPLICATION_KEYS = {
     ),
 }
 
-/** The keys of a service that are settings of its pool. A name can still have variables here. */
+/**
+ * The service settings that configure the service's pool. At this stage, a domain can still contain
+ * `${NAME}` references.
+ */
 export const POOL_KEYS = {
   ...PROTECTION_KEYS,
   client_limits: visitorLimits,
@@ -200,7 +209,8 @@ export const ApplicationFileSchema = z.strictObject({
   ...head.shape,
   services: mapOf(service.in.extend({ ...APPLICATION_KEYS, ...POOL_KEYS })),
   backup,
-  // Each host's settings are checked later, when the names have their prefix.
+  // These sections are validated later, for each host, once the application's prefix has been added to
+  // the names in them.
   ...Object.fromEntries(
     (['balancer', 'acme', 'providers', 'firewall', 'log', 'notify'] as const).map(key => [
       key,
@@ -213,7 +223,7 @@ export const ApplicationFileSchema = z.strictObject({
 })
 
 export interface HostSpec {
-  /** The host as `ssh` takes it. */
+  /** The host as it is passed to `ssh`, such as `root@203.0.113.10`. */
   readonly destination: string
   readonly name?: string | undefined
   readonly bind?: string | undefined
@@ -221,11 +231,14 @@ export interface HostSpec {
 }
 
 export interface ApplicationService extends DeclaredService {
-  /** Destinations. */
+  /** The SSH destinations of the hosts that run this service. */
   readonly hosts: readonly string[]
 }
 
-/** The texts of the files in `packaging/servers`, by their names. Both scripts begin with `paths.sh`. */
+/**
+ * The contents of the files in `packaging/servers`, by file name. `paths.sh` is prepended to both
+ * scripts.
+ */
 export type ServerFiles = Readonly<
   Record<'static.sh' | 'nginx.conf' | 'php.sh' | 'apache.conf', string>
 >
@@ -233,38 +246,67 @@ export type ServerFiles = Readonly<
 export interface ApplicationSpec extends Omit<z.output<typeof head>, 'hosts'> {
   readonly hosts: readonly HostSpec[]
   readonly services: readonly ApplicationService[]
-  /** The services with data whose `hosts` are not written. They run on the first host, unless a restore has moved them. */
+  /**
+   * The names of the services that store data and have no `hosts` setting. They run on the first host,
+   * unless a restore moved them.
+   */
   readonly floating: readonly string[]
   readonly backup: Backup
-  /** Undefined until the hosts were asked, and if apt has all languages. */
+  /**
+   * The versions of the languages that mise installs. Undefined until the hosts have been inspected, or
+   * if apt provides all the languages.
+   */
   readonly downloads?: Origin['downloads']
-  /** The commit that has first brought this code. Undefined until the hosts were asked. */
+  /**
+   * The commit from which this code was first deployed. Undefined until the hosts have been inspected.
+   */
   readonly commit?: string | undefined
-  /** See `Origin`. Undefined until the hosts were asked. */
+  /**
+   * The salt for the names of secret files (see `Origin`). Undefined until the hosts have been
+   * inspected.
+   */
   readonly fileSalt?: string | undefined
-  /** True for a release that was made without the part `site`. Its static sites run in `app`. */
+  /**
+   * True for a release that was built without a separate `site` part, so that its static sites are
+   * served from the `app` part.
+   */
   readonly lacksSitePart?: boolean
-  /** The sections that a host's file also has, except `services`, as they were written. */
+  /**
+   * The sections of `muster.yaml` that the agent's configuration also has (except `services`), as the
+   * user wrote them.
+   */
   readonly sections: Sections
-  /** The `POOL_KEYS` of each service, as they were written. `withSecrets` puts them into its pool. */
+  /**
+   * Each service's pool settings (`POOL_KEYS`), as the user wrote them. `withSecrets` copies them into
+   * the service's pool.
+   */
   readonly poolSettings: Readonly<Record<string, WrittenPool>>
-  /** The values that no output may show. `withSecrets` finds them. */
+  /** The secret values, which must never appear in any output. `withSecrets` fills in this list. */
   readonly secrets: readonly string[]
-  /** Undefined until a deploy has read them. A check of the settings needs none. */
+  /**
+   * The web server scripts and configuration files. Undefined until a deploy reads them, because
+   * validating the settings doesn't need them.
+   */
   readonly serverFiles?: ServerFiles
-  /** The paths in each `env_file`, also those that a later file replaces. */
+  /**
+   * The paths of all `env_file` settings, including those that a later configuration file overrides.
+   */
   readonly envFiles: readonly string[]
   /** The path of the file that is merged over `muster.yaml`, such as `staging.yaml`. */
   readonly secondFile: string | undefined
   readonly place: SettingsSource['place']
-  /** True if the last file lacks this setting. A list counts as a whole. */
+  /**
+   * Returns true if the last configuration file doesn't set the setting at `path`, so that its value
+   * comes from an earlier file. A list is treated as a single setting.
+   */
   readonly isInherited: (path: Path) => boolean
 }
 
 /**
- * Reads an application's files. A later file is merged over an earlier one. Variables are replaced only in `head`
- * and in the lists of hosts, so commands that only reach the hosts need no secret.
- * @throws ConfigError with all problems
+ * Parses an application's configuration files, merging each file over the previous ones. `${NAME}`
+ * references are only replaced in the application-wide keys (`head`) and in lists of hosts, so that
+ * commands that only connect to the hosts don't need any secrets.
+ * @throws ConfigError listing all the problems that were found.
  */
 export function readApplication(
   files: readonly { readonly path: string; readonly text: string }[],
@@ -286,7 +328,8 @@ export function readApplication(
       ['name'],
       `${files.at(-1)?.path} must set its own "name", or deploying it would replace the application in the base file`,
     )
-  // Merged maps of hosts would bring staging to the hosts of production.
+  // These keys are replaced instead of merged, because merging the `hosts` maps would deploy staging to
+  // the production hosts.
   const ownHead = substitute(Object.assign({}, ...heads), [], variables, report) as object
   const written = { ...(isRecord(merged.value) && merged.value), ...ownHead }
   assertNoProblems(problems)
@@ -364,18 +407,24 @@ export function readApplication(
   }
 }
 
-/** True if a service runs on one host by default. Only `scale` says that each host may have its own volumes. */
+/**
+ * Returns true if a service stores data, and therefore runs on a single host by default. Writable
+ * volumes count as data, unless the service has a `schedule`, or has `scale`, which allows each host to
+ * have separate volumes.
+ */
 export function hasData({ data, settings }: Pick<ApplicationService, 'data' | 'settings'>): boolean {
   const isSingle = settings.scale === undefined && settings.schedule === undefined
   return data !== undefined || (isSingle && writableVolumesOf(settings).length > 0)
 }
 
-/** Returns the names of the volumes, and the paths on the host, that a service writes to. */
+/** Returns the named volumes and the bind mount sources that a service writes to. */
 export function writableVolumesOf({ volumes = [] }: WrittenService): string[] {
   return writable(volumes.map(parseMount)).map(({ volume }) => volume)
 }
 
-/** Returns the values in a container's `secrets`, by their paths there. */
+/**
+ * Returns the values of a container's `secrets`, keyed by their absolute paths inside the container.
+ */
 export function secretFilesOf({ secrets = {} }: DeclaredService): Record<string, string> {
   return Object.fromEntries(
     Object.entries(secrets).map(([key, value]) => [
@@ -385,33 +434,42 @@ export function secretFilesOf({ secrets = {} }: DeclaredService): Record<string,
   )
 }
 
-/** Returns the name of a service's pool, as the application's file has it. */
+/**
+ * Returns the name of a service's pool without the application's prefix, or undefined if the service
+ * has no pool.
+ */
 export function poolOf({ name, domains, settings }: ApplicationService): string | undefined {
   return settings.pool ?? (domains && name)
 }
 
-/** Returns the destination that a name means. The name may lack the user. */
+/**
+ * Returns the SSH destination in `all` that matches `name`, which may omit the user. Returns undefined
+ * if none matches.
+ */
 export function findHost(all: readonly string[], name: string): string | undefined {
   return all.find(known => known === name || labelOf(known) === name)
 }
 
-/** Returns a destination without its scheme and its user. */
+/** Returns an SSH destination without its `ssh://` scheme and user name. */
 export function labelOf(host: string): string {
   return host.replace(/^(ssh:\/\/)?([^@]*@)?/, '')
 }
 
-/** Returns the end of each command in a hint. Without it, a hint about staging would act on production. */
+/**
+ * Returns the `--file` option to append to a suggested command, or an empty string if only
+ * `muster.yaml` is used. Without the option, a command suggested for staging would act on production.
+ */
 export function fileOptionOf({ secondFile }: Pick<ApplicationSpec, 'secondFile'>): string {
   return secondFile === undefined ? '' : shell` --file ${secondFile}`
 }
 
-/** Lists all texts in some settings. */
+/** Returns all the strings in a value, searching nested objects and arrays. */
 export function textsIn(value: unknown): string[] {
   if (typeof value === 'string') return [value]
   return typeof value === 'object' && value !== null ? Object.values(value).flatMap(textsIn) : []
 }
 
-/** Returns the packages of apt that a service's server needs. */
+/** Returns the apt packages for the web server that a `php` or `static` service needs. */
 function serverPackagesOf({ php, static: site }: DeclaredService): string[] {
   if (php !== undefined) return ['apache2-bin', 'libapache2-mod-php', 'media-types']
   return site === undefined ? [] : ['nginx']
@@ -439,7 +497,10 @@ function isHeadKey(key: string): boolean {
   return Object.hasOwn(head.shape, key)
 }
 
-/** Returns the part of a map that has the wanted keys. It is empty if the value is no map. */
+/**
+ * Returns a copy of an object with only the keys that `isWanted` accepts, or an empty object if `value`
+ * is not an object.
+ */
 function keysOf(value: unknown, isWanted: (key: string) => boolean): Record<string, unknown> {
   const entries = isRecord(value) ? Object.entries(value) : []
   return Object.fromEntries(entries.filter(([key]) => isWanted(key)))

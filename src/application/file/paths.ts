@@ -1,16 +1,22 @@
-/** Finds the files of a repository that the settings of its application name. Pure. */
+/** Finds the repository files that an application's settings refer to. This file does no I/O. */
 import { type NamedPath, type Path, pathsIn } from '../../config/index.ts'
 import { isWithin, parseMount } from '../../host/volumes/index.ts'
 import type { ApplicationService, ApplicationSpec } from './file.ts'
 import { FileSchema } from '../../config/schema.ts'
 
-/** Lists all paths in the code that a host or `docker build` will open, as they were written. */
+/**
+ * Lists the relative paths in the settings that a host or `docker build` will open, as the user wrote
+ * them.
+ */
 export function pathsInCode({ sections, services }: ApplicationSpec): NamedPath[] {
   const all = [...pathsIn(sections, FileSchema), ...services.flatMap(pathsOfService)]
   return all.filter(({ path }) => !path.startsWith('/'))
 }
 
-/** Reports the paths that lead to no part of the code, and the volumes that could change it. */
+/**
+ * Reports each path that is outside the deployed code or conflicts with a secret file, and each bind
+ * mount that would let a container modify the code.
+ */
 export function checkPaths(
   application: ApplicationSpec,
   report: (setting: Path, message: string) => void,

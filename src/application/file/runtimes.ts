@@ -1,4 +1,7 @@
-/** The languages of an application. A release lists those from npm's registry among its packages, beside those of apt. Pure. */
+/**
+ * Describes an application's language runtimes. A release's list of packages contains the runtimes from
+ * the npm registry as well as the apt packages. This file does no I/O.
+ */
 import satisfies from 'semver/functions/satisfies.js'
 import intersects from 'semver/ranges/intersects.js'
 import minVersion from 'semver/ranges/min-version.js'
@@ -8,12 +11,18 @@ import type { Origin } from '../../replicas/applications/schema.ts'
 export const RUNTIME_NAMES = ['node', 'bun', 'python', 'ruby', 'go', 'java'] as const
 export type RuntimeName = (typeof RUNTIME_NAMES)[number]
 
-/** Only a host that builds gets this package. Its hash is in `packaging/node.json`. */
+/**
+ * The package name of mise, which is only installed on a host that builds. Its hash is in
+ * `packaging/node.json`.
+ */
 export const MISE = 'muster-mise-2026.9.15'
 /** The cache of mise's downloads, in a build's HOME. */
 export const DOWNLOADS_CACHE = '.cache/muster-runtimes'
 
-/** Has one folder for each version. The applications of a host share them, and only root can write there. */
+/**
+ * The directory that contains a subdirectory for each runtime version. All applications on a host share
+ * these runtimes, and only root can modify them.
+ */
 export const RUNTIMES_FOLDER = '/opt/muster'
 const SYSTEM_PATH = ['/usr/local/sbin', '/usr/local/bin', '/usr/sbin', '/usr/bin', '/sbin', '/bin']
 
@@ -22,19 +31,22 @@ export interface Runtime {
   readonly version: string
 }
 
-/** Returns a name such as `muster-node-22.1.0`. */
+/** Returns the package name of a runtime, such as `muster-node-22.1.0`. */
 export function packageOf({ name, version }: Runtime): string {
   return `muster-${name}-${version}`
 }
 
-/** Undefined for a package of apt. */
+/** Parses a package name such as `muster-node-22.1.0`. Returns undefined for an apt package. */
 export function runtimeOf(packageName: string): Runtime | undefined {
   const [, name, version] =
     /^muster-(node|npm|pnpm|yarn|bun|mise)-(\d+\.\d+\.\d+)$/.exec(packageName) ?? []
   return version === undefined ? undefined : { name: name as Runtime['name'], version }
 }
 
-/** Returns the range of the versions that fit all ranges. Undefined if there are none. */
+/**
+ * Returns the semver range of the versions that satisfy all the given ranges, or undefined if no
+ * version does.
+ */
 export function intersection(ranges: readonly string[]): string | undefined {
   const partsOf = (range: string) =>
     range.split('||').map(part => part.trim().replace(/(\S+) - (\S+)/, '>=$1 <=$2'))
@@ -48,8 +60,9 @@ export function intersection(ranges: readonly string[]): string | undefined {
 }
 
 /**
- * Returns the line of a range that is nearest to a version, such as Node `22` or Python `3.12`. Its newest
- * version fits. If the range has no such line, the result is narrower.
+ * Returns the release line, such as Node `22` or Python `3.12`, that is nearest to the version `near`
+ * and whose newest version satisfies `range`. If there is no such line, returns a more specific
+ * version.
  */
 export function nearestLine(name: RuntimeName, range: string, near: string): string {
   const { major = 0, minor = 0, patch = 0 } = minVersion(range) ?? {}
@@ -66,15 +79,19 @@ export function nearestLine(name: RuntimeName, range: string, near: string): str
   )
 }
 
-/** Returns the folder of a language from mise. It is in the release, but only a build needs Go. */
+/**
+ * Returns the directory into which mise installs a language. Languages are part of the release, except
+ * for Go, which only the build needs.
+ */
 export function downloadFolderOf(language: string, current: string): string {
   return `${current}/${language === 'go' ? 'tmp' : 'app'}/.muster-runtimes/${language}`
 }
 
 /**
- * Returns the variables with which a build or a process finds its runtimes, and the programs of its libraries.
- * @param current the folder that has `app`
- * @param cwd the absolute path of its folder
+ * Returns the environment variables, such as `PATH`, that let a build or a process find its runtimes
+ * and the executables of its dependencies.
+ * @param current The directory that contains the release's `app` directory.
+ * @param cwd The absolute path of the working directory of the build or process.
  */
 export function runtimeVariablesOf(
   { packages, downloads = {} }: Pick<Origin, 'packages' | 'downloads'>,
@@ -96,11 +113,12 @@ export function runtimeVariablesOf(
     ...(packages.includes('default-jdk-headless') && { JAVA_HOME: '/usr/lib/jvm/default-java' }),
     ...(downloads.java && { JAVA_HOME: downloadFolderOf('java', current) }),
     ...(node !== undefined && {
-      // node-gyp then downloads no headers.
+      // Point node-gyp at the installed Node, so that it doesn't download headers.
       npm_package_config_node_gyp_nodedir: `${RUNTIMES_FOLDER}/${node}`,
       ...(/-1[0-7]\./.test(node) && { npm_config_nodedir: `${RUNTIMES_FOLDER}/${node}` }), // for npm before 10
       npm_config_update_notifier: 'false',
-      // Yarn would keep the libraries in the build's HOME, which is not in the release.
+      // Yarn's global cache would keep the dependencies in the build's HOME, which is not part of the
+      // release.
       YARN_ENABLE_GLOBAL_CACHE: 'false',
     }),
   }

@@ -1,4 +1,7 @@
-/** Makes the build commands with which mise installs the languages that apt does not have. Pure. */
+/**
+ * Creates the build commands that use mise to install the languages that apt doesn't provide. This file
+ * does no I/O.
+ */
 import { DOWNLOADS_CACHE, downloadFolderOf, MISE, RUNTIMES_FOLDER } from '../file/runtimes.ts'
 import { shell } from '../../base/tools/index.ts'
 import { pathsOf } from '../../replicas/applications/schema.ts'
@@ -11,11 +14,15 @@ const MISE_SETTINGS = {
   MISE_DISABLE_UPDATE_WARNING: 'true',
   MISE_DISABLE_HINTS: '*',
   MISE_PYTHON_COMPILE: 'false',
-  // mise cannot compile Ruby without this repository. With MISE_RUBY_COMPILE, it would run its newest code to list versions.
+  // Stop mise from compiling Ruby by pointing it at a ruby-build repository that doesn't exist. With
+  // `MISE_RUBY_COMPILE` instead, mise would still run the newest ruby-build code to list the versions.
   MISE_RUBY_BUILD_REPO: '/nonexistent',
 }
 
-/** These run before the application's own commands, outside of its code, and without its variables. */
+/**
+ * Returns a build command for each language that mise installs. These commands run before the
+ * application's build commands, outside its code directory and without its environment variables.
+ */
 export function downloadCommandsOf(
   { name, downloads = {} }: ApplicationSpec,
   stateDir: string,
@@ -26,7 +33,8 @@ export function downloadCommandsOf(
       downloadFolderOf(language, current),
       `${current}/home/${DOWNLOADS_CACHE}/${language}`,
     ]
-    // The builds of mise's default vendor get fixes for only six months.
+    // Use Temurin for Java, because the builds from mise's default vendor only get fixes for six
+    // months.
     const tool = `${language}@${language === 'java' ? 'temurin-' : ''}${version}`
     const lines = [
       'set -e',
@@ -34,12 +42,15 @@ export function downloadCommandsOf(
       'rm -rf "$folder" "$cache.new"',
       'mkdir -p "$folder"',
       '[ ! -d "$cache" ] || exec cp -aT "$cache" "$folder"',
-      // mise would choose by this host's CPU, and another host may have an older one.
+      // By default, mise picks a Python build for this host's CPU, but the release may also run on a
+      // host with an older CPU.
       'export MISE_PYTHON_PRECOMPILED_ARCH="$(uname -m)"',
-      // `install-into` crashes if it cannot read the list of versions.
+      // Resolve the version first, because `install-into` crashes if it cannot read the list of
+      // versions.
       shell`version=$("$mise" latest ${tool})`,
       `[ -n "$version" ] || { echo 'mise cannot find this version'; exit 1; }`,
-      // An installation notes its path, so the cache gets the copy.
+      // An installation records its own path, so install into the final directory and then copy the
+      // result to the cache.
       shell`"$mise" install-into ${language}@"$version" "$folder"`,
       'cp -a "$folder" "$cache.new"',
       'sync -f "$cache.new"',

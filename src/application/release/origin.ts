@@ -1,16 +1,24 @@
-/** Writes a release down without its hosts, so that a rollback can make it again for the hosts of today. Pure. */
+/**
+ * Records a release's origin: a description of the release from which a rollback can recreate it for
+ * the application's current hosts. This file does no I/O.
+ */
 import { createHmac } from 'node:crypto'
 import type { Origin } from '../../replicas/applications/schema.ts'
 import { hasAddress } from '../file/addresses.ts'
 import { type ApplicationSpec, hasData, labelOf, textsIn, writableVolumesOf } from '../file/file.ts'
 import { BALANCER_SECTIONS, type PlacedHost, secretsPartOf } from './release.ts'
 
-/** Returns 32 hexadecimal digits. With the salt, nobody else can test guesses of the secrets in `value`. */
+/**
+ * Hashes a value to 32 hexadecimal digits. Anyone who doesn't know the salt can't use the hash to test
+ * guesses of the secrets in `value`.
+ */
 export function saltedHash(salt: string, value: unknown): string {
   return createHmac('sha256', salt).update(JSON.stringify(value)).digest('hex').slice(0, 32)
 }
 
-/** Returns the origin with the settings of all services. It has no trees yet. */
+/**
+ * Creates a release's origin, with the settings of all its services. The `trees` field is still empty.
+ */
 export function originOf(application: ApplicationSpec, salt: string, code: string): Origin {
   const { packages, downloads, sections, commit, secrets } = application
   const services = application.services.map(({ hosts, ...written }) => ({
@@ -36,7 +44,10 @@ export function originOf(application: ApplicationSpec, salt: string, code: strin
   }
 }
 
-/** Returns the application of an origin, on those of its hosts that today's file has. */
+/**
+ * Recreates an application from a release's origin, for the hosts that are in the current
+ * `muster.yaml`.
+ */
 export function applicationFrom(
   { packages, downloads, sections, services, commit, fileSalt, trees }: Origin,
   file: ApplicationSpec,
@@ -59,8 +70,10 @@ export function applicationFrom(
 }
 
 /**
- * Returns what one host keeps of an origin. It gets only the secrets that it needs.
- * @param entrusted the services that it gets in addition to those that it runs
+ * Returns the part of a release's origin that one host stores, so that the host only gets the secrets
+ * that it needs.
+ * @param entrusted The names of services whose full settings the host gets even though it doesn't run
+ *   them.
  */
 export function originFor(
   origin: Origin,
@@ -70,7 +83,8 @@ export function originFor(
   const services = origin.services.map(service => {
     const runsHere = service.hosts?.includes(labelOf(destination)) ?? true
     if (runsHere || entrusted.includes(service.name)) return service
-    // These say which pool it serves, and at which address other services reach it.
+    // For a service that runs elsewhere, keep only the settings that determine its pool and the address
+    // at which other services reach it.
     const { pool, port, ports, scale } = service.written.settings
     return {
       ...service,
@@ -90,7 +104,8 @@ export function originFor(
 
 function withoutBalancerSections(origin: Origin): Origin {
   const sections = Object.entries(origin.sections).filter(([key]) => !BALANCER_SECTIONS.includes(key))
-  // The digest of a file with a short password tells that password.
+  // Also remove the digest of the load balancer's secret files, because a short password could be
+  // guessed from it.
   const { [secretsPartOf('balancer')]: _, ...trees } = origin.trees
   return { ...origin, sections: Object.fromEntries(sections), trees }
 }

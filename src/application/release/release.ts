@@ -1,4 +1,6 @@
-/** Makes each host's part of a release from the application's file. Pure. */
+/**
+ * Builds each host's share of a release from the application's `muster.yaml`. This file does no I/O.
+ */
 import { createHash, createHmac } from 'node:crypto'
 import { posix } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
@@ -38,13 +40,19 @@ import { processPartOf } from './sites.ts'
 /** A host of the application, as its agent describes it. */
 export interface PlacedHost {
   readonly destination: string
-  /** Its address in the cluster. Undefined for a skipped host whose address nobody knows. */
+  /**
+   * The host's IP address within the cluster. Undefined if the host was skipped and its address is
+   * unknown.
+   */
   readonly ip: string | undefined
   readonly stateDir: string
   readonly isBalancer: boolean
-  /** True if the application wants it as a balancer. Another one can have made it one, too. */
+  /**
+   * True if this application asks for the host to be a load balancer. `isBalancer` can also be true
+   * because another application asked for it.
+   */
   readonly isNamed?: boolean
-  /** Its addresses for visitors. */
+  /** The IP addresses at which clients reach the host. */
   readonly publicIps?: readonly string[]
 }
 
@@ -53,52 +61,65 @@ export interface BuildCommand {
   readonly cwd: string
   readonly env: Record<string, string>
   readonly cloudMetadata?: true | undefined
-  /** The first line of its error. Default: one that has the command. */
+  /**
+   * The first line of the error message if the command fails. The default message quotes the command.
+   */
   readonly failure?: string | undefined
 }
 
-/** A folder of assets on one host. */
+/** A directory of assets on one host. */
 export interface AssetsPlan {
-  /** Its path in the tree `app`, or in an image. */
+  /** The directory's path within the `app` tree, or within an image. */
   readonly folder: string
   readonly tree: string
-  /** True if the folder is a whole site. Its pages, and other files without a hash in their names, stay with their release. */
+  /**
+   * True if the directory is a whole static site. Its pages, and other files without a content hash in
+   * their names, are then not shared with other releases.
+   */
   readonly isSite: boolean
-  /** The tree of the release before, whose assets it also serves. */
+  /** The tree of the previous release, whose assets this directory also serves. */
   readonly earlier?: string | undefined
 }
 
 /**
- * Returns the name of the tree for a part of a release. The parts are `app` or `site`, in which the processes run;
- * `code`, which is the repository's files for root and for containers; `image-SERVICE`; and those of `secretsPartOf` and `settingsPartOf`.
+ * Returns the name of the tree that contains a part of a release. A part is one of:
+ * - `app` or `site`, in which the processes run
+ * - `code`, the repository's files as used by root and by containers
+ * - `image-SERVICE`, a Docker image
+ * - a name returned by `secretsPartOf` or `settingsPartOf`
  */
 type TreeOf = (part: string) => string
 
-/** The sections that only balancers get. */
+/** The configuration sections that are only sent to load balancers. */
 export const BALANCER_SECTIONS = ['balancer', 'acme']
 
-/** Returns the part of a release with the secret files that a section names. Only root can read it. */
+/**
+ * Returns the name of the release part that contains the secret files of a configuration section. Only
+ * root can read that part.
+ */
 export function secretsPartOf(section: PropertyKey | undefined): string {
   return BALANCER_SECTIONS.includes(String(section)) ? 'balancer-secrets' : 'secrets'
 }
 
 /**
- * Tells whether hosts get a file in the part `secretsPartOf`. The balancer's files are there even if they are
- * no secrets: in the code, their paths would change with each commit, and so each deploy would reload HAProxy.
+ * Returns true if the file that a setting refers to is deployed in a secrets part (see `secretsPartOf`)
+ * instead of with the code. This also applies to the load balancer's files that aren't secret, because
+ * paths in the code change with every commit, which would make every deploy reload HAProxy.
  */
 export function isApartFromCode({ setting, isSecret }: { setting: Path; isSecret: boolean }): boolean {
   return isSecret || BALANCER_SECTIONS.includes(String(setting[0]))
 }
 
-/** Returns the part from which a container mounts files of the repository. */
+/** Returns the name of the release part from which a container mounts repository files. */
 export function settingsPartOf({ name, hasSettingsPart }: ApplicationService): string {
   return hasSettingsPart ? `settings-${name}` : 'code'
 }
 
 type Settings = Record<string, unknown>
 /**
- * Returns one host's part of a release.
- * @param hosts all hosts of the application
+ * Builds one host's share of a release: the agent's settings, and the trees and secret files that they
+ * need.
+ * @param hosts All the application's hosts.
  */
 export function releaseFor(
   application: ApplicationSpec,
@@ -120,7 +141,8 @@ export function releaseFor(
   })
   const processes = all.filter(({ service }) => !isContainer(service))
   const named = [...new Set(processes.flatMap(({ service }) => dataPathsOf(service)))].sort()
-  // A link below a link would lead to itself.
+  // Drop paths that are inside another data path, because a symlink inside a symlinked directory would
+  // point to itself.
   const dataPaths = named.filter(
     path => !named.some(other => other !== path && path.startsWith(other.replace(/\/?$/, '/'))),
   )
@@ -140,7 +162,8 @@ export function releaseFor(
   const failover = balancer?.failover
   const ownFailover = failover?.hook ? { failover: { public_ips: host.publicIps, ...failover } } : {}
   const ofBalancer = { balancer: { ...balancerOf(application, balancer, ipsOf), ...ownFailover }, acme }
-  // JSON leaves out what is undefined, as the file on the host does.
+  // These settings can contain undefined values. The JSON round trip below removes them, so that the
+  // result matches the file on the host.
   const settings = {
     ...sections,
     ...(host.isBalancer && ofBalancer),
@@ -177,8 +200,9 @@ export function releaseFor(
 }
 
 /**
- * Returns the volumes without which a service must not start: those that it writes to, and those that it only reads
- * but another service of the host writes to. All processes see the links into `DATA_DIR`, even those without `data`.
+ * Returns the volumes that must be present before a service starts: those that it writes to, and those
+ * that it reads while another service on the host writes to them. This includes `DATA_DIR` even for a
+ * process without `data`, because all processes see the symlinks into it.
  */
 function mountsAmong(
   service: ApplicationService,
@@ -191,7 +215,11 @@ function mountsAmong(
   return mounts.filter(({ volume }) => written.includes(volume))
 }
 
-/** A new value gets a new file, and so a new container. All users can read the names of mounts, so a name has a salt. */
+/**
+ * Returns a mount for each of a container's secrets. The file is named after a hash of the value, so
+ * that a changed value creates a new container. The hash is salted because every user on the host can
+ * read the names of mounts.
+ */
 function secretMountsOf({ fileSalt = '' }: ApplicationSpec, service: ApplicationService) {
   return Object.entries(secretFilesOf(service))
     .sort(([a], [b]) => (a < b ? -1 : 1))
@@ -202,7 +230,11 @@ function secretMountsOf({ fileSalt = '' }: ApplicationSpec, service: Application
     }))
 }
 
-/** The processes of a host share one writable layer. So if one of them changes, or a package that it may load, all start in a new one. */
+/**
+ * Computes the ID of the writable layer that the application's processes on a host share. The ID
+ * changes if the settings of any process change, or a package that it may load changes, so that all the
+ * processes restart in a new layer.
+ */
 function layerIdOf(
   files: string,
   processes: readonly { readonly settings: ReleasedService }[],
@@ -214,7 +246,10 @@ function layerIdOf(
     .slice(0, 12)
 }
 
-/** Returns the build commands of all services. Equal commands in one folder are listed once. */
+/**
+ * Returns the build commands of all services. Identical commands that run in the same directory are
+ * listed only once.
+ */
 export function buildCommandsOf(application: ApplicationSpec, stateDir: string): BuildCommand[] {
   const commands = new Map<string, BuildCommand>()
   for (const service of application.services) {
@@ -231,7 +266,7 @@ export function buildCommandsOf(application: ApplicationSpec, stateDir: string):
   return [...commands.values()]
 }
 
-/** Returns the folders of assets of one host's services, and the part that has each. */
+/** Lists the asset directories of one host's services, each with the release part that contains it. */
 export function assetsOf(application: ApplicationSpec, destination: string) {
   return application.services.flatMap(service => {
     const { assets = service.static, hosts, settings } = service
@@ -242,18 +277,25 @@ export function assetsOf(application: ApplicationSpec, destination: string) {
   })
 }
 
-/** Returns the folder in an image's tree that has the assets from one of its paths. */
+/**
+ * Returns the directory in an image's tree that holds the assets extracted from `path` in the image.
+ */
 export function assetsFolderOf(tree: string, path: string): string {
   return `${tree}/assets${path.replace(/\/$/, '').replace(/\W/g, '_')}`
 }
 
-/** Returns how Docker builds a part. Undefined if it is no image. @returns `builtAs`: the first service with it */
+/**
+ * Returns the Docker build settings for a release part, or undefined if the part is not an image.
+ * @returns The settings, plus `builtAs`, the name of the first service that uses them.
+ */
 export function dockerBuildOf(application: ApplicationSpec, part: string) {
   const service = application.services.find(({ name }) => part === `image-${name}`)
   return typeof service?.build === 'object' ? { ...service.build, builtAs: service.name } : undefined
 }
 
-/** Returns the name of the image in a tree. Undefined if the tree is no image. */
+/**
+ * Returns the name of the Docker image that a tree contains, or undefined if the tree is not an image.
+ */
 export function imageNameOf(application: string, tree: string): string | undefined {
   const [, service, tag = 'latest'] = /^image-([^.]+)(?:\.(\w+))?/.exec(tree) ?? []
   return (
@@ -261,7 +303,10 @@ export function imageNameOf(application: string, tree: string): string | undefin
   )
 }
 
-/** Returns the part from which a service runs. Services with the same Dockerfile share one. A pulled image has none. */
+/**
+ * Returns the name of the release part that a service runs from, or undefined if it runs a pulled
+ * image. Services with the same Docker build settings share a part.
+ */
 function partOf(
   application: ApplicationSpec,
   service: ApplicationService,
@@ -274,6 +319,10 @@ function partOf(
   )
 }
 
+/**
+ * Converts a service from `muster.yaml` to the settings that the agent runs it with, by applying
+ * defaults, prefixing names and resolving paths.
+ */
 function settingsOf(
   application: ApplicationSpec,
   service: ApplicationService,
@@ -285,7 +334,8 @@ function settingsOf(
   const { commit } = application
   const written: WrittenService = {
     ...given,
-    // A pulled image gets no commit, because a new one would restart it.
+    // Don't set `SOURCE_COMMIT` for a pulled image, because every new commit would then restart the
+    // container.
     ...(commit && given.image === undefined && { env: { SOURCE_COMMIT: commit, ...given.env } }),
     ...(service.data && { stop: { ...given.stop, first: true } }),
   }
@@ -294,7 +344,8 @@ function settingsOf(
   const name = domains.find(({ host }) => !host.startsWith('*'))?.host
   const { ready = {} } = written
   const hasOwnCheck = (ready.tcp ?? ready.fd ?? written.healthcheck) !== undefined
-  // A service that has only some paths of a name has no page `/`.
+  // A service that only serves some paths of a domain has no page at `/` for the default readiness
+  // check to request.
   const hasPage =
     ready.http !== undefined || domains.length === 0 || domains.some(({ path }) => path === '')
   const common =
@@ -353,21 +404,28 @@ function settingsOf(
   )
 }
 
-/** Named volumes and networks get the application's name, so two applications share none by chance. A path stays. */
+/**
+ * Prefixes a named volume or network with the application's name, so that two applications don't share
+ * it by accident. A path is returned unchanged.
+ */
 function ownNameOf(application: string, name: string): string {
   return /^\w/.test(name) ? fullNameOf(application, name) : name
 }
 
 /**
- * As in Compose, containers find each other by name in the network `default`. An engine has room for few
- * networks, so an application gets it only if it has a container that no balancer leads to.
+ * Returns the networks of a container that has no `networks` setting. As in Compose, containers find
+ * each other by name on the `default` network. Docker can only have a few networks, so an application
+ * only gets this network if one of its containers is not behind a load balancer.
  */
 function defaultNetworksOf({ name, services }: ApplicationSpec): string[] | undefined {
   const hasInner = services.some(service => isContainer(service) && poolOf(service) === undefined)
   return hasInner ? [fullNameOf(name, 'default')] : undefined
 }
 
-/** Adds a pool for each service with domains, and gives the application's name to each pool. */
+/**
+ * Builds the `balancer` section of the agent's configuration. Adds a pool for each service that has
+ * domains, and prefixes every pool name with the application's name.
+ */
 function balancerOf(
   application: ApplicationSpec,
   given: WrittenBalancer | undefined,
@@ -400,8 +458,9 @@ function balancerOf(
 }
 
 /**
- * Returns the slots for the servers of a pool. They hold three versions, so that a deploy needs no reload for
- * more slots. A small pool gets fewer than the default, because the agent reads each slot once a second.
+ * Returns the number of HAProxy server slots for a pool. There are enough for three releases at once,
+ * so that a deploy doesn't have to reload HAProxy to add slots. A small pool gets fewer slots than the
+ * default, because the agent reads every slot once a second.
  */
 function slotsFor(services: readonly ApplicationService[]): number {
   const replicas = services.map(({ hosts, settings }) => {

@@ -1,4 +1,7 @@
-/** Puts the secrets into an application's settings, and checks them. Pure. */
+/**
+ * Substitutes the secrets into an application's settings, and validates the result. This file does no
+ * I/O.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import { hintFor, messageOf, parseEnvFile } from '../../base/tools/index.ts'
 import { applicationOf, shortNameOf } from '../../cluster/tags/tags.ts'
@@ -44,10 +47,13 @@ import { releaseFor } from './release.ts'
 type Settings = Record<string, unknown>
 type Report = (path: Path, message: string) => void
 
-/** A secret that has no value on this computer. */
+/** A secret whose environment variable is not set on the user's machine. */
 export interface UnsetVariable {
   readonly variable: string
-  /** Such as `['services', 'web', 'env', 'DATABASE_URL']`. */
+  /**
+   * The path of the setting that needs the secret, such as
+   * `['services', 'web', 'env', 'DATABASE_URL']`.
+   */
   readonly setting: readonly string[]
 }
 
@@ -55,11 +61,12 @@ const PASSWORD_LENGTH_MIN = 12
 const ANY_HOST = { ip: '10.0.0.1', stateDir: '/var/lib/muster', isBalancer: true }
 
 /**
- * Replaces the variables in `env`, `secrets`, `domains`, `basic_auth`, `redirect_from`, `failover.env`, `backup` and `notify`, reads each `env_file`,
- * and checks all settings.
- * @param readText reads a file beside the application's file
- * @returns the application with its secrets, and those that are not set. With any of those, it is not checked, and must not be deployed
- * @throws ConfigError with all problems
+ * Replaces the `${NAME}` references in `env`, `secrets`, `domains`, `basic_auth`, `redirect_from`,
+ * `failover.env`, `backup` and `notify`, reads each `env_file`, and validates all settings.
+ * @param readText Reads a file, given its path relative to `muster.yaml`.
+ * @returns The application with its secrets, and a list of the secrets that are not set. If that list
+ *   isn't empty, the application is not fully validated and must not be deployed.
+ * @throws ConfigError listing all the problems that were found.
  */
 export function withSecrets(
   application: ApplicationSpec,
@@ -73,7 +80,8 @@ export function withSecrets(
       message: `${path.join('.')}: ${message}`,
       ...application.place(path),
     })
-  // Staging must not get the database of production by an oversight.
+  // Secrets are not inherited from the base file, so that a staging environment can't accidentally get
+  // the production database.
   const refuseInherited = (path: Path) => {
     if (application.isInherited(path))
       report(
@@ -85,7 +93,8 @@ export function withSecrets(
   const unset: UnsetVariable[] = []
   const reportSecret = (path: Path, message: string, variable?: string) =>
     variable === undefined ? report(path, message) : unset.push({ variable, setting: path.map(String) })
-  // `withAddresses` and `settingsOf` replace these, when the hosts are known.
+  // Leave references to these environment variables in place. `withAddresses` and `settingsOf` replace
+  // them later, once the hosts are known.
   const addresses = ['DATA_DIR', ...application.services.filter(hasAddress).flatMap(addressVariablesOf)]
   const known = new Proxy(variables, {
     get: (all, name: string) => (addresses.includes(name) ? `\${${name}}` : all[name]),
@@ -161,7 +170,8 @@ export function withSecrets(
     }
   }
   if (typeof sections['notify'] === 'string') {
-    // The agent sets these variables for each message.
+    // Escape the `NOTIFY_*` environment variables so that they aren't substituted here, because the
+    // agent sets them for each notification.
     const escaped = sections['notify'].replaceAll(/\$+(?=\{?NOTIFY_)/g, () => '$$')
     sections['notify'] = substitute(escaped, ['notify'], variables, reportSecret, value =>
       secrets.push(value),
@@ -188,9 +198,10 @@ export function withSecrets(
 }
 
 /**
- * Returns the sections, with the `POOL_KEYS` of each service in its pool. Only balancers get the section
- * `balancer`, so no other host has a password.
- * @param valueOf replaces the variables in a setting of a pool
+ * Returns the configuration sections, with each service's pool settings (`POOL_KEYS`) moved into its
+ * pool. Only load balancers get the `balancer` section, so the other hosts never receive a pool's
+ * passwords.
+ * @param valueOf Replaces the `${NAME}` references in a pool setting.
  */
 function withPoolKeys(
   { sections, services, poolSettings }: ApplicationSpec,
@@ -331,7 +342,10 @@ function checkVolumes(services: readonly ApplicationService[], report: Report): 
       )
 }
 
-/** Checks one host's settings, and points to the lines that the user has written. */
+/**
+ * Validates one host's share of a release against the schema of the agent's configuration.
+ * @throws ConfigError with problems that point to the lines that the user wrote in `muster.yaml`.
+ */
 function assertValid(application: ApplicationSpec, release: Release): void {
   const { settings } = splitReleasedKeys(release.settings)
   const place = (path: Path, wrongKey?: string) => {
@@ -344,7 +358,8 @@ function assertValid(application: ApplicationSpec, release: Release): void {
     return application.place(isOfService ? ['services', ...own.slice(2, 4)] : own, wrongKey)
   }
   const source = { ...EMPTY_SOURCE, value: settings, place }
-  // The settings of a balancer can depend on those of its operator. So each host checks them later.
+  // The load balancer's settings are only partly validated here, because they can depend on settings
+  // that the host's operator made. Each host validates them fully later.
   assertNoProblems(checkAgainst(FileSchema, source, true).problems)
   assertNoProblems(
     checkAgainst(FileSchema, { ...source, value: { services: settings.services } }).problems,

@@ -23,7 +23,10 @@ const SITE = {
 const SCRIPT = '<?php echo 6 * 7;'
 const LEAK = 'Header always set X-Leak yes'
 
-/** @param files a text that begins with `-> ` makes a link. `DATA_DIR` is `../data` */
+/**
+ * Starts nginx or Apache for a site with these files. `DATA_DIR` is `../data`.
+ * @param files the contents of each path. Contents that begin with `-> ` create a symlink.
+ */
 async function serve(
   files: Record<string, string>,
   keys: Partial<DeclaredService> = {},
@@ -69,7 +72,9 @@ async function serve(
     const response = await get(path, accept)
     return `${response.status} ${response.headers.get('location') ?? (await response.text()).trim().replace(/<html>[^]*/, '')}`.trim()
   }
-  /** Returns the bodies of those paths that are not refused. */
+  /**
+   * Requests the whitespace-separated paths, and returns the body of each response that is not a 403 or 404.
+   */
   const served = async (paths: string) => {
     const bodies: Record<string, string> = {}
     for (const path of paths.split(/\s+/)) {
@@ -90,7 +95,7 @@ function linkData(folder: string, paths: readonly string[]): void {
   ])
 }
 
-/** Returns files that each have their own path as their text. */
+/** Returns a file for each of the whitespace-separated paths. Each file contains its own path. */
 function filesAt(paths: string): Record<string, string> {
   return Object.fromEntries(paths.split(/\s+/).map(path => [path, path]))
 }

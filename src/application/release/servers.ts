@@ -1,4 +1,7 @@
-/** The commands of the services with `static` or `php`. Debian's nginx and Apache do the work, as the application's user. Pure. */
+/**
+ * Builds the commands for `static` and `php` services, which run Debian's nginx or Apache as the
+ * application's user. This file does no I/O.
+ */
 import { posix } from 'node:path'
 import { splitDomain } from '../../base/tools/index.ts'
 import { isWithin } from '../../host/volumes/index.ts'
@@ -7,16 +10,22 @@ import type { DeclaredService } from '../../replicas/applications/schema.ts'
 import type { ServerFiles } from '../file/file.ts'
 
 /**
- * Matches the files with a hash in their names, in the folders of Next.js, Nuxt, Astro, SvelteKit, Vite and Create React App.
- * People also put their own files into the last two, so a hash there needs a separator, and a digit or a capital.
+ * Matches files with a content hash in their names, in the output directories of Next.js, Nuxt, Astro,
+ * SvelteKit, Vite and Create React App. People also put their own files into the directories of Vite
+ * and Create React App, so a hash there must follow a separator and contain a digit or a capital
+ * letter.
  */
 export const HASHED = String.raw`(^|/)((_next/static|_nuxt(?!/builds)|_astro|_app/immutable)/.*|(assets|static/(js|css|media))/.*[.-](?=[\w-]{0,7}[A-Z0-9])([\w-]{8}|[0-9a-f]{9,})(\.chunk)?)\.`
-/** Browsers keep these files for a year. A photo's name can look like a hash. */
+/**
+ * Matches the files that browsers may cache for a year. Images are excluded, because a photo's name can
+ * look like a hash.
+ */
 const IMMUTABLE = `${HASHED}(m?js|css|wasm|woff2)$`
 
 /**
- * Returns undefined if the service has its own command. The command has the texts of the script and of the server's
- * settings, so an upgrade of Muster changes no release that runs.
+ * Returns the command that starts the web server of a `static` or `php` service, or undefined for any
+ * other service. The command embeds the script and the server's configuration, so that upgrading Muster
+ * doesn't change a running release.
  */
 export function serverCommandOf(
   service: DeclaredService,
@@ -38,7 +47,7 @@ export function serverCommandOf(
     .flatMap(domain => splitDomain(domain).path || [])
     .sort((a, b) => b.length - a.length)
     .map(path => path.replaceAll('.', '[.]'))
-  // In a workspace, the build of another service makes these files.
+  // In a workspace, another service's build command may produce this site's files.
   const isBuilt = service.data === undefined && services.some(({ build }) => typeof build === 'string')
   const immutable = isBuilt || (service.build ?? service.assets) !== undefined ? [IMMUTABLE] : []
   return bash(
@@ -51,7 +60,11 @@ export function serverCommandOf(
   )
 }
 
-/** Returns the folders of data in a service's served folder of which visitors get nothing. As in `link-data.sh`, a folder has no extension. */
+/**
+ * Lists the data directories that overlap a service's served directory, but from which clients can't
+ * download anything. As in `link-data.sh`, a path without a file extension is assumed to be a
+ * directory.
+ */
 export function closedFoldersOf(
   service: DeclaredService,
   services: readonly DeclaredService[],
@@ -64,7 +77,10 @@ export function closedFoldersOf(
     .filter(path => !openDataOf(service).some(open => isWithin(path, open)))
 }
 
-/** Returns TOP and each KIND:PATH for `paths.sh`. */
+/**
+ * Returns the arguments for `read_paths` in `paths.sh`: the application's root directory, followed by a
+ * `KIND:PATH` rule for each data path.
+ */
 function pathArgumentsOf(service: DeclaredService, services: readonly DeclaredService[]): string[] {
   return [
     seenFrom(service, '.'),
@@ -74,7 +90,11 @@ function pathArgumentsOf(service: DeclaredService, services: readonly DeclaredSe
   ]
 }
 
-/** The data of other services counts, too. On a host without them, it is no link, and has what the repository has. */
+/**
+ * Lists the data paths that the web server must not serve, relative to the service's `cwd`. This
+ * includes the data paths of other services, even though on a host without those services they aren't
+ * symlinks and only contain the repository's files.
+ */
 function closedDataOf(service: DeclaredService, services: readonly DeclaredService[]): string[] {
   const paths = new Set(
     services
@@ -89,12 +109,18 @@ function openDataOf({ publicData = [], executableData = [] }: DeclaredService): 
   return [...publicData, ...executableData]
 }
 
-/** Returns the way from a service's `cwd` to a path of the application. */
+/**
+ * Converts a path that is relative to the application's root to one that is relative to the service's
+ * `cwd`.
+ */
 function seenFrom({ settings }: DeclaredService, path: string): string {
   return posix.relative(`/${settings.cwd ?? ''}`, `/${path}`) || '.'
 }
 
-/** Joins regular expressions. Without any, the result matches nothing. */
+/**
+ * Combines regular expressions into one that matches any of them. For an empty list, the result matches
+ * nothing.
+ */
 function anyOf(patterns: readonly string[]): string {
   return patterns.join('|') || '(?!)'
 }

@@ -1,9 +1,14 @@
-/** A host whose only processes are static sites gets the part `site` in place of `app`. That has only their folders. Pure. */
+/**
+ * If a host's only processes are static sites, it gets the release part `site` instead of `app`. The
+ * `site` part contains only the directories that those sites need. This file does no I/O.
+ */
 import { plainPath } from '../../host/volumes/index.ts'
 import { dataPathsOf, isContainer, pathInCode } from '../../replicas/applications/index.ts'
 import type { ApplicationService, ApplicationSpec } from '../file/file.ts'
 
-/** Returns the part in which the processes of a host run. Undefined if it has none. */
+/**
+ * Returns the release part in which a host's processes run, or undefined if the host runs no processes.
+ */
 export function processPartOf(
   { services, lacksSitePart }: ApplicationSpec,
   destination: string,
@@ -13,7 +18,10 @@ export function processPartOf(
   return !lacksSitePart && own.every(isPlainSite) ? 'site' : 'app'
 }
 
-/** Returns the paths of `app` that `site` has. A path in `data` begins with the files of the release. */
+/**
+ * Lists the paths in the `app` part that the `site` part also contains. Paths in `data` are included
+ * because their initial contents come from the release.
+ */
 export function sitePathsOf({ services }: ApplicationSpec): string[] {
   const paths = services
     .filter(isPlainSite)
@@ -24,7 +32,10 @@ export function sitePathsOf({ services }: ApplicationSpec): string[] {
   return [...new Set(paths.map(plainPath))].sort()
 }
 
-/** A command can need any file of the code. */
+/**
+ * Returns true for a static site that has no `pre_deploy`, `before` or `finish` command. Such a command
+ * could need any file in the repository.
+ */
 function isPlainSite({ static: folder, settings }: ApplicationService): boolean {
   return (
     folder !== undefined && (settings.pre_deploy ?? settings.before ?? settings.finish) === undefined

@@ -1,11 +1,16 @@
-/** Gives an earlier release the volumes of today. Pure. */
+/**
+ * Adapts an earlier release so that it uses the application's current volumes. This file does no I/O.
+ */
 import { posix } from 'node:path'
 import { DATA_DIR, formatMount, isWithin, parseMount } from '../../host/volumes/index.ts'
 import { dataPathsOf, isContainer, usesOf } from '../../replicas/applications/index.ts'
 import type { DeclaredService, Volume } from '../../replicas/applications/schema.ts'
 import type { ApplicationSpec } from '../file/file.ts'
 
-/** Returns the volumes that a service has today. One that was renamed since is known by the volumes that it names. */
+/**
+ * Returns the current volumes that belong to a service of an earlier release. If the service has since
+ * been renamed, the volumes are found by the volume names in its settings.
+ */
 export function volumesToday(service: DeclaredService, volumes: readonly Volume[]): Volume[] {
   const fitting = volumes.filter(({ name }) => (name === DATA_DIR) !== isContainer(service))
   const own = fitting.filter(({ users }) => users.some(user => user.service === service.name))
@@ -13,6 +18,9 @@ export function volumesToday(service: DeclaredService, volumes: readonly Volume[
   return own.length > 0 ? own : fitting.filter(({ name }) => names.includes(name))
 }
 
+/**
+ * Returns an earlier release's application, with its services changed to use the given current volumes.
+ */
 export function withVolumes(application: ApplicationSpec, volumes: readonly Volume[]): ApplicationSpec {
   const services = application.services.map(service => {
     const own = volumesToday(service, volumes)
@@ -27,6 +35,10 @@ export function withVolumes(application: ApplicationSpec, volumes: readonly Volu
   return { ...application, services }
 }
 
+/**
+ * Returns a container's `volumes` setting, changed so that each path mounts the volume that is
+ * currently mounted there.
+ */
 function mountsFor({ name, settings }: DeclaredService, volumes: readonly Volume[]): string[] {
   const sources = new Map(
     volumes.flatMap(volume =>
@@ -42,7 +54,8 @@ function mountsFor({ name, settings }: DeclaredService, volumes: readonly Volume
     sources.delete(mount.target)
     return today === mount.volume ? line : formatMount({ ...mount, volume: today })
   })
-  // A second path would hide from the planner that a database looks at its former one.
+  // Don't mount a volume into a pulled image at a second path, because that would stop the planner from
+  // noticing that a database still reads from its former path.
   const added = [...sources].filter(
     ([, source]) =>
       settings.image === undefined || !written.some(line => parseMount(line).volume === source),
@@ -50,7 +63,11 @@ function mountsFor({ name, settings }: DeclaredService, volumes: readonly Volume
   return [...written, ...added.map(([target, source]) => `${source}:${target}`)]
 }
 
-/** All processes of a host see the same links. So a service also keeps the paths of one that the release lacks. */
+/**
+ * Returns the `data` settings with which a process uses the current volumes. All processes on a host
+ * see the same symlinks, so the service also takes on the data paths of services that the earlier
+ * release doesn't have.
+ */
 function dataFor(service: DeclaredService, volumes: readonly Volume[]) {
   const users = volumes.flatMap(volume => volume.users)
   const own = typeof service.data === 'object' ? service.data : []
