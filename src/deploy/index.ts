@@ -1,7 +1,7 @@
 /**
- * deploy: brings an application to its hosts. `drivers/` observes them, `plan/` decides, and `drivers/` executes
- * the steps. Only `host/` runs on a server, as root, and it has an entrance of its own. The two sides share
- * `protocol/`. See docs/decisions/0071.
+ * Deploys an application to its hosts. `drivers/` observes the hosts, `plan/` decides on the steps, and
+ * `drivers/` executes them. Only `host/`, which has a separate entry point, runs on the hosts, as root.
+ * `drivers/` and `host/` communicate through `protocol/`. See docs/decisions/0071.
  */
 export { Deployment } from './drivers/deployment.ts'
 export { dockerIn } from './drivers/docker.ts'

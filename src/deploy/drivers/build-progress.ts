@@ -1,4 +1,8 @@
-/** Tells the balancers of a build, for their page. Only this computer sees all builds, and knows all their secrets. */
+/**
+ * Reports a build's progress to the load balancers, so that the dashboard can show it. The report comes
+ * from the user's machine because only that machine sees all the builds and knows all the secrets to
+ * mask.
+ */
 import { randomUUID } from 'node:crypto'
 import { messageOf, shorten } from '../../base/tools/index.ts'
 import { BUILD_LINES_MAX, type BuildProgress } from '../../replicas/applications/schema.ts'
@@ -7,7 +11,11 @@ import { call, type Work } from './work.ts'
 const PAUSE_MS = 2_000
 const TELL_MS = 5_000
 
-/** Runs a build. A balancer that does not answer changes nothing about it. @throws the error of `build` */
+/**
+ * Runs `build`, and sends its progress to the load balancers while it runs. A load balancer that
+ * doesn't respond has no effect on the build's result.
+ * @throws The error that `build` throws.
+ */
 export async function withProgress(
   about: Pick<BuildProgress, 'commit' | 'subject' | 'user'>,
   balancers: readonly string[],

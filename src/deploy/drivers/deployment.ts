@@ -1,4 +1,7 @@
-/** One command on the real hosts. It owns the connections, and executes each kind of step. */
+/**
+ * Runs one command, such as a deploy or a restore, against the real hosts. It owns the SSH connections,
+ * and executes each kind of step in the plan.
+ */
 import { join } from 'node:path'
 import { type ApplicationSpec, labelOf } from '../../application/index.ts'
 import { assert, groupBy, joinNames, messageOf } from '../../base/tools/index.ts'
@@ -25,7 +28,10 @@ import { visitSite } from './visit.ts'
 import { tryPorts } from './visitor.ts'
 import { call, onEach, type Output, type Work } from './work.ts'
 
-/** These steps leave a host's system as it is. */
+/**
+ * The kinds of step that don't change a host's system setup, so the facts that were observed about the
+ * hosts can be reused afterwards.
+ */
 const OF_RELEASE: readonly Step['kind'][] = [
   'public-ips',
   'build',
@@ -41,9 +47,12 @@ const OF_RELEASE: readonly Step['kind'][] = [
 ]
 
 export class Deployment implements World, Disposable {
-  /** The steps that have begun. */
+  /** The steps that have been started so far. */
   readonly begun: Step[] = []
-  /** The transfers that are complete, each with the snapshot of what it replaced. No failure takes them back. */
+  /**
+   * The completed volume transfers, each with the ID of the snapshot of the data that it replaced. A
+   * later failure doesn't undo them.
+   */
   readonly swapped: (Transfer & { readonly replacedId: string | undefined })[] = []
   readonly notes: Note[] = []
   readonly #session = new Session()
@@ -51,7 +60,7 @@ export class Deployment implements World, Disposable {
   readonly #pace: Pace
   readonly #trees: Trees
   #connections: Map<string, Connection | Error> | undefined
-  /** True if this command goes on without a host that the application had. */
+  /** True if this command is continuing without one of the application's hosts. */
   #lacksHost = false
   #intent: Intent | undefined
   #facts = firstFacts()
@@ -75,7 +84,11 @@ export class Deployment implements World, Disposable {
     this.#trees = new Trees(this.#work)
   }
 
-  /** Reads the code in the current folder. @returns it, and the application with its runtimes. @throws DeployRefusedError, ProgramError */
+  /**
+   * Collects the application's code from the current directory.
+   * @returns The source, and the application with its runtimes resolved.
+   * @throws DeployRefusedError, ProgramError
+   */
   async readSource(
     application: ApplicationSpec,
     applicationFiles: readonly string[],
@@ -139,7 +152,8 @@ export class Deployment implements World, Disposable {
     await installAll(all('install'), hosts, work)
     await onEach(all('tunnel-key'), step => installWireGuard(step, work))
     await connectTunnels(all('tunnel'), hosts, work)
-    // Each of these hosts hands over. They take turns, so that a balancer always has its agent.
+    // These steps restart the host's agent with a handover. Run them on one host at a time, so that at
+    // least one load balancer always has a running agent.
     for (const step of all('renew-join', 'promote', 'demote'))
       await onEach([step], () => changeAgent(step, work))
     await onEach(all('first-balancer', 'join'), step => joinCluster(step, hosts, work))
@@ -157,7 +171,7 @@ export class Deployment implements World, Disposable {
       )
     await onEach(all('take-site'), ({ host, input }) => trees.build(host, input, holders, () => {}))
     await onEach(all('store'), ({ host, input }) => trees.deliver(host, input, holders))
-    // Two hosts must not both make the repository.
+    // Set up backups on one host at a time, so that two hosts don't both create the repository.
     for (const { host, checks, input } of all('backups'))
       await onEach([host], () => call(work, host, 'setBackups', { ...input, checks }))
     await onEach(all('revoke'), ({ host, input: settings }) =>
@@ -178,19 +192,25 @@ export class Deployment implements World, Disposable {
     return last && (await this.#switch(last))
   }
 
-  /** See `visitSite`. */
+  /** Checks from the user's machine that the site responds. See `visitSite`. */
   visit(entrance: Entrance, isRepeat: boolean) {
     return visitSite(entrance, { isRepeat, lacksHost: this.#lacksHost }, this.#work)
   }
 
-  /** Lists the volumes on all hosts. Undefined if the host that is asked cannot tell. */
+  /**
+   * Asks one host, preferably a load balancer, for the volumes on all hosts. Returns undefined if the
+   * request fails.
+   */
   async volumes() {
     const members = membersOf(this.#facts.hosts)
     const host = members.find(({ agent }) => agent.isBalancer) ?? members[0]
     return host && (await call(this.#work, host.label, 'volumes', {}).catch(() => undefined))
   }
 
-  /** Runs the operation `prune`. Never rejects. */
+  /**
+   * Runs the `prune` operation, which deletes old releases, on the given hosts. Never rejects, because
+   * a failure is only reported as a note.
+   */
   async prune(hosts = labelsOf(membersOf(this.#facts.hosts))): Promise<void> {
     const pruneOn = (host: string) => call(this.#work, host, 'prune', {}, { signal: undefined })
     await onEach(hosts, pruneOn).catch(failure =>
@@ -209,7 +229,10 @@ export class Deployment implements World, Disposable {
     return intent !== undefined && mayReceive(intent, host, secret, hasBalancerKey)
   }
 
-  /** All builds of a plan have the same databases. */
+  /**
+   * Runs the build steps, and starts and stops the databases that they need. The list of databases is
+   * taken from the first step, because it is the same for all builds in a plan.
+   */
   async #build(
     steps: readonly StepOf<'build'>[],
     holders: Holders,
@@ -231,7 +254,8 @@ export class Deployment implements World, Disposable {
       })
       await onEach(steps, ({ host, input }) => trees.build(host, input.build, holders, onLine))
     } finally {
-      // A build that has ended well does not run again, so its tables must stay.
+      // If a build succeeded, the database tables that it created must be kept, because that build
+      // won't run again.
       const hasFailed = trees.built.length === builtBefore
       await onEach(databases, ({ host }) =>
         call(work, host, 'stopDatabases', { hasFailed }, { signal: undefined }),
@@ -239,7 +263,11 @@ export class Deployment implements World, Disposable {
     }
   }
 
-  /** The hook sends the visitors of all applications there at once, so a typing error must not get through. */
+  /**
+   * Changes a host's public IP addresses. Throws if the host responds at the old address but not at the
+   * new one, because the failover hook immediately sends the users of all applications there, so a typo
+   * would cause an outage.
+   */
   async #setPublicIps({ host, ips, input }: StepOf<'public-ips'>): Promise<void> {
     const { publicIps, httpPort, httpsPort } =
       membersOf(this.#facts.hosts).find(({ label }) => label === host)?.agent ?? {}
@@ -254,10 +282,14 @@ export class Deployment implements World, Disposable {
     await call(this.#work, host, 'setPublicIps', input)
   }
 
-  /** Never fails. Only the other application's own deploy could repair a fault, and this one must go on. */
+  /**
+   * Copies another application's release to a host. A failure is only reported as a note, because only
+   * that application's own deploy could fix the problem, and this deploy must continue.
+   */
   async #copy({ host, application, input }: StepOf<'copy'>): Promise<void> {
     const { hosts, neighbours } = this.#facts
-    // As in a rollback, the secrets come from the other hosts, and this muster.yaml says nothing about them.
+    // Treat the copy like a rollback, because its secrets come from the other hosts and aren't
+    // described in this `muster.yaml`.
     const intent = this.#intent && ({ ...this.#intent, kind: 'rollback', to: undefined } as const)
     const work: Work = {
       ...this.#work,
@@ -304,7 +336,11 @@ export class Deployment implements World, Disposable {
       throw new Error(`${this.#work.application} did not stop on all hosts`)
   }
 
-  /** @returns false if it failed. All volumes are then as before */
+  /**
+   * Stages the new contents of the volumes while the application is stopped.
+   * @returns False if staging failed, in which case all volumes are unchanged.
+   * @throws Error if staging failed and one of the transfers moves files that the application wrote.
+   */
   async #stageStopped({ transfers, input }: StepOf<'stage-stopped'>): Promise<boolean> {
     const work = this.#work
     try {
@@ -345,8 +381,9 @@ export class Deployment implements World, Disposable {
   }
 
   /**
-   * Waits until the previous release has finished its uploads and downloads, and reports those that were cut
-   * off. The deploy is already complete and holds no lock, so this never delays a rollback. Never rejects.
+   * Waits until the previous release has finished its uploads and downloads, and reports any that were
+   * cut off. The deploy is already complete and holds no lock at this point, so waiting never delays a
+   * rollback. Never rejects.
    */
   async awaitTransfers(): Promise<void> {
     const work = this.#work
@@ -361,7 +398,11 @@ export class Deployment implements World, Disposable {
     await Promise.allSettled(labelsOf(membersOf(this.#facts.hosts)).map(awaitOn))
   }
 
-  /** Never rejects. @returns the responses by host */
+  /**
+   * Runs the `settleVolumes` operation on every host, to clean up after staging or swapping volumes.
+   * Never rejects.
+   * @returns Each host's response, or undefined for a host where the cleanup failed.
+   */
   async #settleVolumes() {
     const work = this.#work
     const settle = (host: string) =>
@@ -375,7 +416,10 @@ export class Deployment implements World, Disposable {
     return new Map(await Promise.all(hosts.map(async host => [host, await settle(host)] as const)))
   }
 
-  /** It also deletes old releases, and names the single points of failure that are new. */
+  /**
+   * Switches the hosts to the new release. Afterwards, deletes old releases and reports any new single
+   * points of failure.
+   */
   async #switch({ hosts, input }: StepOf<'switch'>): Promise<Outcome | 'overtaken'> {
     const work = this.#work
     const readSinglePoints = async () =>

@@ -1,4 +1,4 @@
-/** Lets the Docker of this computer read Docker's files. */
+/** Uses Docker on the user's machine to parse Compose files and inspect images. */
 import { realpathSync, writeFileSync } from 'node:fs'
 import type { Docker, ImageConfig } from '../../application/index.ts'
 import { messageOf, run, succeeds, UsageError } from '../../base/tools/index.ts'
@@ -6,7 +6,11 @@ import { Session } from './session.ts'
 
 const PULL_MS = 600_000
 
-/** @param say gets the progress */
+/**
+ * Returns a `Docker` that parses Compose files and inspects images for the project in the given
+ * directory.
+ * @param say Called with progress messages.
+ */
 export function dockerIn(folder: string, say: (line: string) => void): Docker {
   const cwd = realpathSync(folder)
   const images = new Map<string, ImageConfig | undefined>()
@@ -17,7 +21,8 @@ export function dockerIn(folder: string, say: (line: string) => void): Docker {
         throw new UsageError(
           `only Docker Compose 2 can read ${names}, and "docker compose" is not installed on your machine`,
         )
-      // The repository chooses these names. In the environment, some of them would choose the code that runs here.
+      // Pass the variables in a file instead of the environment. The repository chooses their names,
+      // and some environment variables could make the user's machine run arbitrary code.
       using session = new Session()
       writeFileSync(`${session.folder}/env`, envFile ?? '')
       for (const { name, text } of files) writeFileSync(`${session.folder}/${name}`, text)

@@ -1,4 +1,4 @@
-/** Runs the real planner and the real loop on hosts in memory. */
+/** Runs the real planner and the real execution loop against hosts that are simulated in memory. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { DB, type ModelCommand, ModelSite, WEB } from '../../../test/support/model-site.ts'
@@ -28,7 +28,7 @@ const stories = fc.record({
 })
 type Story = typeof stories extends fc.Arbitrary<infer T> ? T : never
 
-/** @returns the hosts after the event, and the command that follows it */
+/** Returns a site on which `event` has just happened, and the command that the user runs next. */
 async function prepare(
   event: (typeof EVENTS)[number],
   story: Story,
@@ -59,7 +59,7 @@ async function prepare(
   return [site, commands[event] ?? { file: { services } }]
 }
 
-/** Leaves out the keys and the ids, which are random. */
+/** Summarizes the state of each host, without the keys and IDs because those are random. */
 function stateOf({ hosts }: ModelSite) {
   return hosts.map(({ agent: { node, ip, isBalancer }, survey, applications }) => ({
     node,
@@ -77,7 +77,10 @@ function stateOf({ hosts }: ModelSite) {
   }))
 }
 
-/** The lost host is the only one that needed the tunnel, and one of the others is not a load balancer. */
+/**
+ * A scenario in which the lost host is the only host that needed the tunnel, and one of the remaining
+ * hosts is not a load balancer.
+ */
 const LAST_IN_TUNNEL: Story = {
   networks: ['lan', 'lan', 'lan', 'public'],
   web: WEB,
@@ -86,7 +89,7 @@ const LAST_IN_TUNNEL: Story = {
   victim: 3,
 }
 
-/** For a long search: `RUNS=100 npm test -- execute`. */
+/** To try more random scenarios, run `RUNS=100 npm test -- execute`. */
 const RUNS = { numRuns: Number(process.env['RUNS'] ?? 2) }
 
 test.for(EVENTS)(
@@ -126,7 +129,11 @@ test.for(EVENTS)('%s: the steps of the dry run are the steps that run', async ev
 
 const WITH_DATA = { file: { services: { web: { ...WEB, data: ['uploads'], hosts: 'a' } } } }
 
-/** @returns the commit that runs after a command whose step has failed, if any does */
+/**
+ * Runs `command`, and makes its first step of the given kind fail.
+ * @returns the commit that runs on host `a` afterwards, or undefined if the application is stopped
+ *   there
+ */
 async function failAt(kind: Step['kind'], site: ModelSite, command: ModelCommand) {
   let hasFailed = false
   site.beforeStep = step => {

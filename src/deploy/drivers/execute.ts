@@ -1,4 +1,7 @@
-/** The loop of a command: observe, plan, and run the next steps. The planner makes every decision. */
+/**
+ * The main loop of a deploy command: observe the hosts, plan, and run the next steps. All decisions are
+ * made by the planner.
+ */
 import { assert, messageOf } from '../../base/tools/index.ts'
 import type { Facts, Intent } from '../plan/facts.ts'
 import { planFor } from '../plan/plan.ts'
@@ -7,34 +10,51 @@ import { comesLast, type Goal, type Journal, type Step } from '../plan/steps.ts'
 import { findStoppedRelease, planWayBack } from '../plan/way-back.ts'
 
 /**
+ * The result of a deploy command:
  * - `unchanged`: all hosts already had the release.
- * - `complete`: all hosts run it now.
- * - `incomplete`: it is active, but a host lacks it.
- * - `failed`: the hosts have rolled back.
- * - `unknown`: the connection to the job was lost.
+ * - `complete`: all hosts now run the release.
+ * - `incomplete`: the release is active, but at least one host doesn't have it.
+ * - `failed`: the hosts rolled back.
+ * - `unknown`: the connection to the deploy job was lost.
  */
 export type Outcome = 'unchanged' | 'complete' | 'incomplete' | 'failed' | 'unknown'
 
+/** The interface through which `execute` observes and changes the hosts. */
 export interface World {
   observe(intent: Intent): Promise<Facts>
-  /** Runs steps of one kind. An outcome ends the command. `overtaken` means that another deploy came first, and has finished. */
+  /**
+   * Runs steps that are all of the same kind.
+   * @returns An outcome if the command is finished, or undefined if it should plan again. `overtaken`
+   *   means that another deploy started first and has now finished, so this command must plan again
+   *   too.
+   */
   run(steps: readonly Step[]): Promise<Outcome | 'overtaken' | undefined>
   note(note: Note): void
-  /** From now on, Ctrl-C doesn't end the command, because the application is stopped. */
+  /**
+   * Makes the command ignore Ctrl-C from now on, because exiting would leave the application stopped.
+   */
   ignoreInterrupt(): void
 }
 
-/** The command failed after it had stopped the application, and the former release runs again. */
+/**
+ * Thrown when the command failed after stopping the application, and the previous release was started
+ * again.
+ */
 export class WentBackError extends Error {}
 
 type Result = { outcome: Outcome; goal: Goal }
 
-/** A plan has about 15 kinds of steps, and each other deploy that comes first costs two rounds. */
+/**
+ * The maximum number of planning rounds. A plan needs one round for each of its roughly 15 kinds of
+ * step, plus two rounds for each other deploy that overtakes this one.
+ */
 const ROUNDS_MAX = 40
 
 /**
- * Plans again after each kind of step, because a new host reveals little, and another deploy can finish during a build.
- * @throws DeployRefusedError, WentBackError, or the error of a step. Repeating the command continues from there
+ * Carries out the intent. It plans again after each kind of step, because little is known about a new
+ * host until it is set up, and because another deploy can finish during a build.
+ * @throws DeployRefusedError, WentBackError, or the error of a failed step. Running the command again
+ *   continues where it stopped.
  */
 export async function execute(intent: Intent, world: World): Promise<Result> {
   const journal: Journal = { done: [], unfinished: [] }
@@ -46,6 +66,7 @@ export async function execute(intent: Intent, world: World): Promise<Result> {
   return { ...result, goal: { ...result.goal, former: findStoppedRelease(journal) } }
 }
 
+/** Observes, plans and runs the next steps until the command has an outcome. */
 async function converge(intent: Intent, world: World, journal: Journal): Promise<Result> {
   const noted = new Set<string>()
   for (let round = 0; round < ROUNDS_MAX; round++) {
@@ -72,7 +93,10 @@ async function converge(intent: Intent, world: World, journal: Journal): Promise
   )
 }
 
-/** @returns true if the release that this command stopped is running again */
+/**
+ * Restarts the previous release if this command stopped it.
+ * @returns True if that release was stopped and is now running again.
+ */
 async function goBack(intent: Intent, world: World, journal: Journal): Promise<boolean> {
   if (findStoppedRelease(journal) === undefined) return false
   world.ignoreInterrupt()

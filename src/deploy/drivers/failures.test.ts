@@ -1,4 +1,7 @@
-/** Runs random commands whose steps fail at random, while a database writes numbered rows and a ledger checks them. */
+/**
+ * Runs random commands whose steps fail at random. In the meantime, a database writes numbered rows,
+ * which are compared with a ledger to detect lost data.
+ */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type Fault, type ModelCommand, ModelSite } from '../../../test/support/model-site.ts'
@@ -36,7 +39,7 @@ const events = fc.record({
     'client dies',
     'host dies',
   ),
-  /** True if the operator repeats a command that failed, instead of typing the next one. */
+  /** True if the operator repeats a failed command instead of moving on to the next command. */
   repeats: fc.boolean(),
 })
 type Event = typeof events extends fc.Arbitrary<infer T> ? T : never
@@ -49,7 +52,7 @@ class Story {
   #ledger: number[] = []
   /** The IDs of the backups, oldest first. */
   readonly #backups: string[] = []
-  /** The host on which the last row was written, unless a restore has come since. */
+  /** The host on which the last row was written, or undefined if there was a restore after that. */
   #wasOn: string | undefined
   #count = 0
   #version = 1
@@ -61,13 +64,17 @@ class Story {
     this.#seen = seen
   }
 
-  /** @returns false if the story can't continue, because no copy of the data is left */
+  /**
+   * Runs the command for `event`, and checks that no rows were lost.
+   * @returns false if the scenario can't continue, because no copy of the data is left
+   */
   async play(event: Event): Promise<boolean> {
     this.#write()
     this.#backUp()
     this.#write()
     const asked = this.#commandFor(event)
-    // A repeat has the same tokens, and accepts new ones if the way back has made those expire.
+    // A repeated command passes the same tokens. It also accepts new tokens, in case undoing the failed
+    // attempt made the old ones expire.
     const command = { ...asked, ...this.#site.withTokens(asked) }
     const wasRunning = this.#databaseHost !== undefined
     let result = await this.#run(command, event)
@@ -115,7 +122,10 @@ class Story {
     }
   }
 
-  /** Does what the refusal about an unreachable host says, and then takes that host out of the file. */
+  /**
+   * Follows the advice in the refusal about an unreachable host, and then removes that host from
+   * `muster.yaml`.
+   */
   async #continueWithout(lost: string): Promise<boolean> {
     if (this.#dataHost === lost) {
       const restore = { skipped: [lost], restore: { from: lost }, accepts: ['volume-replaced'] }
@@ -167,7 +177,10 @@ class Story {
     return result
   }
 
-  /** Only a restore may take rows away, and a snapshot must keep those unless their host or volume is lost. */
+  /**
+   * Updates the ledger after a restore, which is the only operation that may remove rows. Also checks
+   * that the replaced rows were saved in a snapshot, unless their host or volume was lost.
+   */
   #followRestores({ restore }: ModelCommand): void {
     const { ran, snapshotRows } = this.#site
     const steps = ran.slice(this.#checkedSteps)
@@ -203,13 +216,16 @@ class Story {
     return this.#site.snapshotRows.get(this.#backups.at(-1) ?? '') ?? []
   }
 
-  /** The host that the latest deploy has recorded for the volume. */
+  /** The volume's host, according to the latest deploy. */
   get #dataHost(): string {
     const tables = this.#site.hosts.map(host => host.application('shop').volumes)
     return tables.toSorted((a, b) => b.deploy - a.deploy)[0]?.volumes[0]?.host ?? ''
   }
 
-  /** A database doesn't start on a lost volume, or on a host that knows that its data has moved. */
+  /**
+   * The host on which the database is running, if any. A database doesn't start if its volume is lost,
+   * or if its host knows that the data was moved elsewhere.
+   */
   get #databaseHost(): string | undefined {
     const running = this.#site.hosts.filter(host => {
       const { isFenced, isOutdated } = this.#site.reportOf(host.label, 'shop')?.application ?? {}

@@ -1,4 +1,7 @@
-/** Collects the facts for `muster status` and `doctor` in an application's folder. It changes nothing. */
+/**
+ * Collects the facts that `muster status` and `muster doctor` show when they run in an application's
+ * directory. Nothing on the hosts is changed.
+ */
 import { type ApplicationSpec, type HostSpec, labelOf } from '../../application/index.ts'
 import { probeSite } from '../../balancer/probes/index.ts'
 import { JobQueue, messageOf, splitDomain } from '../../base/tools/index.ts'
@@ -12,12 +15,19 @@ import { probeAndJudge, type PublicBalancer, tryPorts } from './visitor.ts'
 import { pathsOf } from '../../replicas/applications/schema.ts'
 import { NEW_STATE_DIR } from '../plan/setup.ts'
 
-/** A deploy waits longer for a host. Here, the visitors may be waiting, too. */
+/**
+ * The SSH connection timeout. It is shorter than during a deploy, because the site may be down while
+ * the operator waits for its status.
+ */
 const CONNECT_SECONDS = 6
 const INSPECT_MS = 40_000
 const VISITS_AT_ONCE = 16
 
-/** @param withChecks true for `doctor` */
+/**
+ * Asks the load balancers for the application's status, and probes its public ports and domains from
+ * the user's machine.
+ * @param withChecks True to also run the checks of `muster doctor`.
+ */
 export async function inspect(
   application: ApplicationSpec,
   withChecks: boolean,
@@ -66,7 +76,8 @@ export async function inspect(
           probeAndJudge(() => probeSite(real, { mayWake, sites: pages }), askers, hasIpv6),
         )
       : []
-    // The names of a wildcard may have a record each.
+    // For a wildcard domain, ignore a failed DNS lookup of the made-up subdomain, because each real
+    // subdomain may have its own DNS record.
     return visits
       .filter(({ ip }) => ip !== undefined || real === url)
       .map(each => ({
@@ -86,8 +97,9 @@ export async function inspect(
 }
 
 /**
- * Asks the hosts what a new `muster.yaml` must know: whether they have an application with this name, or its data, and
- * which `balancers` their cluster needs. @throws if a host can't tell
+ * Asks the hosts for the facts that are needed to generate a new `muster.yaml`: whether they already
+ * have an application with this name or its data, and which hosts must remain load balancers.
+ * @throws Error if this can't be determined for one of the hosts.
  */
 export async function surveyCluster(name: string, destinations: readonly string[]) {
   using session = new Session()
@@ -114,7 +126,8 @@ async function surveyOn(connection: Connection | Error | undefined, name: string
   const { agent } = (await survey.catch(() => undefined)) ?? {}
   if (agent !== undefined)
     return { agent, isDeployed: agent.application.complete.length + agent.volumes.volumes.length > 0 }
-  // The host may be new. But its agent may also be down, or of another version.
+  // No agent responded. The host may be new, but its agent may also be down or of another version, so
+  // look for the application's directory.
   const script =
     '! grep -qs "^[^#]*state_dir" /etc/muster/muster.yaml && { [ ! -e "$0" ] || echo "$0"; }'
   const { folder } = pathsOf(NEW_STATE_DIR, name)
@@ -123,7 +136,10 @@ async function surveyOn(connection: Connection | Error | undefined, name: string
   return { agent, isDeployed: output.includes(folder) }
 }
 
-/** Asks the likely balancers first. Their newest release names the real ones. */
+/**
+ * Collects the status from the load balancers. It first asks the hosts that `muster.yaml` suggests, and
+ * then the load balancers that are listed in the newest release on those hosts.
+ */
 async function askBalancers(session: Session, application: ApplicationSpec, withChecks: boolean) {
   const connections = new Map<string, Connection>()
   const [hosts, problems] = [new Map<string, Inspection>(), new Map<string, string>()]
@@ -165,7 +181,10 @@ interface Page {
   readonly mayWake: boolean
 }
 
-/** Takes the domains of the newest release. Without a report, it takes those of the file. */
+/**
+ * Returns the URLs to probe, based on the domains of the newest active release. If no host reported
+ * one, uses the domains in `muster.yaml`.
+ */
 function pagesOf({ services }: ApplicationSpec, hosts: readonly Inspection[]): Page[] {
   const all = hosts.flatMap(({ status }) => (status?.active ? status : []))
   const [newest] = all.toSorted((a, b) => (b.active?.number ?? 0) - (a.active?.number ?? 0))
@@ -182,7 +201,10 @@ function pagesOf({ services }: ApplicationSpec, hosts: readonly Inspection[]): P
   )
 }
 
-/** Returns undefined if there is nothing to request. */
+/**
+ * Makes a wildcard URL requestable, by replacing `*.` with a made-up subdomain and a bare `*` with
+ * `ip`. Returns undefined if the result isn't a valid URL.
+ */
 function withoutWildcard(url: string, ip: string | undefined): string | undefined {
   const named = url.replace('//*.', '//muster-probe.')
   const real = named.replace('//*', ip?.includes(':') ? `//[${ip}]` : `//${ip ?? '*'}`)

@@ -2,7 +2,10 @@ import { execFileSync } from 'node:child_process'
 import { expect, test } from 'vitest'
 import { scriptText } from '../../base/tools/index.ts'
 
-/** `unpack` uploads an `install.sh` that only reports. */
+/**
+ * Shell code that sets up a fake host. Its `unpack` function uploads an `install.sh` that only prints
+ * "installed".
+ */
 const HOST = `mount -t tmpfs tmpfs /var/tmp && cd /var/tmp && mkdir bin packaging run && mount --bind run /run
 echo 'echo installed' >packaging/install.sh && tar -czf upload.tgz packaging
 unpack() { sh -ec "$UNPACK" <upload.tgz; }`
@@ -23,7 +26,8 @@ test('an installation deletes only the folders that a power loss has left', { ta
 test('an installation does not delete the folder that another one has just made', {
   tags: 'root',
 }, () => {
-  // The second one begins right after the mktemp of the first.
+  // The fake `mktemp` starts a second installation right after the first installation has created its
+  // directory.
   const lines = onHost(`cat >bin/mktemp <<'END' && chmod +x bin/mktemp
 #!/bin/sh
 /bin/mktemp "$@" && exec 2>/dev/null

@@ -1,4 +1,4 @@
-/** Executes the steps that set a host up. */
+/** Executes the steps that provision a host. */
 import { createReadStream } from 'node:fs'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -20,7 +20,11 @@ interface Installation {
   readonly isUpgrade?: boolean
 }
 
-/** Running agents are upgraded one by one. @throws ProgramError */
+/**
+ * Installs Muster and packages on the hosts in parallel, except that hosts with a running agent are
+ * upgraded one at a time.
+ * @throws ProgramError if an installation fails.
+ */
 export async function installAll(
   all: readonly Installation[],
   hosts: readonly HostFacts[],
@@ -38,11 +42,15 @@ export async function installWireGuard(
   work: Work,
 ): Promise<void> {
   work.output.say(`installing ${packagesText({ packages })}`, host)
-  await runInstaller(host, ['-', '--no-install-recommends', ...packages], [], work) // wireguard-tools recommends a kernel
+  // The recommended packages of wireguard-tools include a kernel.
+  await runInstaller(host, ['-', '--no-install-recommends', ...packages], [], work)
   await call(work, host, 'makeTunnelKey', {})
 }
 
-/** @throws an error that names the port to open */
+/**
+ * Configures WireGuard on the hosts, and waits until each host has reached its peers.
+ * @throws Error that names the UDP port to open if a peer is unreachable.
+ */
 export async function connectTunnels(
   steps: readonly StepOf<'tunnel'>[],
   hosts: readonly HostFacts[],
@@ -65,14 +73,18 @@ export async function joinCluster(
   work: Work,
 ): Promise<void> {
   const tunnel = tunnelOn(host, hosts)
-  // An earlier deploy may have stopped at a closed port.
+  // Check the tunnel first, because an earlier deploy may have configured it and then failed on a
+  // closed port.
   if (tunnel !== undefined && tunnel.self.ip === input.bind) await awaitPeers(host, tunnel, hosts, work)
   const { wasSetUp } = await call(work, host, 'init', input)
   const done = `${input.join.length === 0 ? 'founded' : 'joined'} the cluster as ${name}${isBalancer ? ', a load balancer' : ''}`
   work.output.say(wasSetUp ? 'another deploy set up this host in the meantime' : done, host)
 }
 
-/** A demotion never fails, because the release runs already. */
+/**
+ * Updates an agent's join list, or promotes it to or demotes it from a load balancer. A failed demotion
+ * only prints a warning, because the new release is already running by then.
+ */
 export async function changeAgent(
   step: StepOf<'renew-join' | 'promote' | 'demote'>,
   work: Work,
@@ -118,7 +130,11 @@ async function install(
     await installRuntime(runtime, cpu, work.connectionTo(host), work)
 }
 
-/** @param archives come before that of Muster, so that an upload that ends between them has no install.sh */
+/**
+ * Uploads Muster to a host and runs its installer.
+ * @param archives Additional archives to upload. They are sent before Muster's archive, so that an
+ *   upload that is cut off between two archives doesn't include `install.sh`.
+ */
 async function runInstaller(
   host: string,
   args: readonly string[],
@@ -138,14 +154,17 @@ async function runInstaller(
 const packMuster = memoize(async ({ folder }: Work): Promise<string> => {
   const archive = join(folder, 'muster.tgz')
   const files = ['bin', 'dist', 'packaging', 'package.json', 'examples/service-managers/muster.service']
-  // Without this variable, macOS adds a hidden file for each file's attributes.
+  // Without `COPYFILE_DISABLE`, tar on macOS adds a hidden file for each file's extended attributes.
   await run(['tar', '-czf', archive, '-C', ownFolder(), ...files], {
     env: { ...process.env, COPYFILE_DISABLE: '1' },
   })
   return archive
 })
 
-/** Waits for those peers that this deploy reaches. */
+/**
+ * Waits for a WireGuard handshake between `host` and each peer that this deploy is connected to. Throws
+ * if a peer doesn't respond.
+ */
 async function awaitPeers(
   host: string,
   { self, peers }: Tunnel,

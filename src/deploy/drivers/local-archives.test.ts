@@ -1,4 +1,7 @@
-/** Exports and imports on the operator's machine. The host that sends an export may be compromised. */
+/**
+ * Tests how exports are saved and imports are read on the user's machine. The host that sends an export
+ * may be compromised.
+ */
 import { readdirSync, statSync, writeFileSync } from 'node:fs'
 import { buffer } from 'node:stream/consumers'
 import { gzipSync } from 'node:zlib'

@@ -1,4 +1,7 @@
-/** Reads an import from the operator's machine, and writes an export there. Both stream. They use the system's `tar`, be it GNU's or BSD's. */
+/**
+ * Reads volume imports from the user's machine, and writes exports to it. Both are streamed through the
+ * system's `tar`, which may be GNU tar or BSD tar.
+ */
 import { createReadStream, existsSync, lstatSync, readdirSync, statSync } from 'node:fs'
 import { type FileHandle, lstat, mkdir, mkdtemp, open, opendir, rename, rm } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
@@ -10,10 +13,16 @@ import { splitDump } from '../plan/split-dump.ts'
 
 const DUMP = /\.sql(\.gz)?$/i
 const TAR = /\.(tar|tar\.gz|tgz)$/i
-/** Without this, tar on macOS adds a file `._NAME` for each file with extended attributes. */
+/**
+ * The environment for `tar`. Without `COPYFILE_DISABLE`, tar on macOS adds a `._NAME` file for each
+ * file that has extended attributes.
+ */
 const TAR_ENV = { ...process.env, COPYFILE_DISABLE: '1' }
 
-/** @throws UsageError unless `path` is a directory, a tar archive or a SQL dump */
+/**
+ * Checks that `path` can be imported into a volume.
+ * @throws UsageError unless `path` is a non-empty directory, tar archive or SQL dump.
+ */
 export function checkImportPath(path: string): void {
   const stats = statSync(path, { throwIfNoEntry: false })
   if (stats === undefined) throw new UsageError(`${printable(path)} does not exist`)
@@ -26,8 +35,10 @@ export function checkImportPath(path: string): void {
 }
 
 /**
- * @param takesDumps true if the volume's server can load SQL. A directory with only `.sql` files is then one dump, in the order of their names
- * @returns `bytes`: an estimate of its size, unless it is compressed
+ * Opens a directory, tar archive or SQL dump on the user's machine as a stream.
+ * @param takesDumps True if the volume's database can load SQL. In that case, a directory that contains
+ *   only `.sql` files is treated as a single dump, with the files in name order.
+ * @returns The archive. `bytes` is its estimated size, or undefined if it is compressed.
  */
 export async function openLocalArchive(
   path: string,
@@ -40,7 +51,8 @@ export async function openLocalArchive(
         .filter(name => name !== '.DS_Store')
         .sort()
     : []
-  // An export from a compromised host can have symlinks to the operator's own files.
+  // Only accept regular files, because an export from a compromised host could contain symlinks to the
+  // user's own files.
   const isDump = (name: string) => DUMP.test(name) && lstatSync(join(path, name)).isFile()
   if (isDirectory && !(takesDumps && names.every(isDump))) {
     const tar = ['tar', '-c', '-f', '-', '-C', path, '.']
@@ -69,7 +81,10 @@ export async function openLocalArchive(
   return { format, chunks: read(), bytes }
 }
 
-/** @throws UsageError if `directory` exists, unless it is empty */
+/**
+ * Checks that an export can be written to `directory`.
+ * @throws UsageError if the path exists and isn't an empty directory.
+ */
 export function checkExportPath(directory: string): void {
   if (
     existsSync(directory) &&
@@ -79,8 +94,9 @@ export function checkExportPath(directory: string): void {
 }
 
 /**
- * Writes an archive, which may come from a compromised host, into a directory that only this user can enter. The
- * directory gets its name only when it is complete.
+ * Extracts an archive, which may come from a compromised host, into a directory that only the current
+ * user can access. The files are written to a temporary directory, which is renamed once the export is
+ * complete.
  */
 export async function saveArchive(
   { format, chunks }: Archive,
@@ -107,7 +123,8 @@ async function saveFiles(
   directory: string,
   signal: AbortSignal,
 ): Promise<void> {
-  // `cat` reads what follows the archive's end, so that a late failure of the host can't go unnoticed.
+  // `cat` consumes anything after the end of the archive, so that a failure on the host is noticed even
+  // if it happens that late.
   const extract = [
     'sh',
     '-c',
@@ -138,7 +155,10 @@ async function saveDumps(chunks: Archive['chunks'], directory: string): Promise<
   }
 }
 
-/** Walks a directory without following symlinks. It skips what it can't read. */
+/**
+ * Returns the total size of a directory's files, and whether it contains a device node. Symlinks aren't
+ * followed, and unreadable directories are skipped.
+ */
 async function survey(directory: string): Promise<{ bytes: number; hasDevice: boolean }> {
   const total = { bytes: 0, hasDevice: false }
   for await (const entry of await opendir(directory).catch(() => [])) {

@@ -1,4 +1,4 @@
-/** Collects the facts for the planner. It changes nothing. */
+/** Collects the facts that the planner needs, without changing anything on the hosts. */
 import { randomBytes, randomUUID } from 'node:crypto'
 import { lookup } from 'node:dns/promises'
 import { type HostSpec, labelOf } from '../../application/index.ts'
@@ -29,7 +29,7 @@ import { compareCommit } from './source.ts'
 import { type Connection, hostnameOf } from './ssh.ts'
 import { call, onEach, type Work } from './work.ts'
 
-/** Returns the facts of a command that has not asked anybody yet. */
+/** Returns the initial facts of a command, before any host has been contacted. */
 export function firstFacts(): Facts {
   return {
     hosts: [],
@@ -45,8 +45,10 @@ export function firstFacts(): Facts {
 }
 
 /**
- * @param before the last facts. The `system` of its hosts is not read again, and neither are its `ways`
- * @throws if a host that has answered is lost meanwhile
+ * Surveys the hosts and returns the current facts.
+ * @param before The facts from the previous round. Each host's `system` and the known `ways` are reused
+ *   instead of being read again.
+ * @throws Error if a host responds to the survey but then becomes unreachable.
  */
 export async function observe(intent: Intent, before: Facts, work: Work): Promise<Facts> {
   const wanted = intent.application.hosts.map(spec => ({ ...spec, label: labelOf(spec.destination) }))
@@ -116,11 +118,12 @@ async function surveyHost(
     ])
   let [system, muster] = await ask(before?.system)
   if (system.muster?.isBroken || (system.programs.includes('muster') && muster?.agent === undefined)) {
-    // Another deploy may be installing Muster there, or setting the host up.
+    // Wait for the install lock and survey again, because another deploy may be installing Muster on
+    // this host or provisioning it.
     await connection.run(['sh', '-c', '[ ! -e "$0" ] || flock "$0" true', INSTALL_LOCK], {
       signal: work.signal,
     })
-    connection.endReceiver() // it may still run the former Muster
+    connection.endReceiver() // the receiver may still be running the old version of Muster
     ;[system, muster] = await ask()
   }
   const { name } = intent.application
@@ -151,7 +154,10 @@ function dataOf({ application, kind }: Intent) {
   }
 }
 
-/** Returns undefined if the host has no Muster, or another build that cannot answer this one. */
+/**
+ * Runs the `survey` operation on a host. Returns undefined if Muster isn't installed there, or if the
+ * installed build is incompatible with this one.
+ */
 async function surveyMuster(
   host: string,
   request: RequestFor<'survey'>,
@@ -168,7 +174,12 @@ async function surveyMuster(
   }
 }
 
-/** Behind a cloud's NAT, a host does not know its public address, but `ssh` does. In a LAN, it has none. */
+/**
+ * Finds a host's public IP addresses, at most one IPv4 and one IPv6. A host behind a cloud provider's
+ * NAT doesn't know its public address, so the address that `ssh` connects to is also considered. A host
+ * on a LAN has no public address, so its private addresses are used instead.
+ * @param own The addresses of the host's network interfaces.
+ */
 export async function publicIpsOf(
   { destination, publicIp }: HostSpec,
   own: readonly string[],
@@ -186,6 +197,10 @@ export async function publicIpsOf(
   return [usable.find(isIpv4), usable.find(address => !isIpv4(address))].flatMap(found => found ?? [])
 }
 
+/**
+ * Tests which hosts can be reached over a private network, by having each one listen while another host
+ * connects to it. The result is null for a host that wasn't reached.
+ */
 async function findWays(site: Site, work: Work): Promise<Facts['ways']> {
   const { from, to } = hostsToDial(site)
   const ways = { ...site.facts.ways }
@@ -228,7 +243,10 @@ async function resolveName(domain: string): Promise<string[]> {
   return (await lookup(domain, { all: true }).catch(() => [])).map(({ address }) => address)
 }
 
-/** Only the other application's own deploy could repair a fault there, and this one must go on. */
+/**
+ * Surveys another application on every member. A failed survey is ignored, because only that
+ * application's own deploy could fix the problem, and this deploy must continue.
+ */
 function askAbout(application: string, { members }: Site, work: Work) {
   return mapOver(labelsOf(members), async host => {
     const survey = await call({ ...work, application }, host, 'survey', {}).catch(() => undefined)
@@ -237,7 +255,10 @@ function askAbout(application: string, { members }: Site, work: Work) {
   })
 }
 
-/** Asks one after the other, because each application needs a process on each host. */
+/**
+ * Calls `ask` for each key and returns the results by key. The calls run one at a time, because
+ * surveying an application starts a process on every host.
+ */
 async function mapOver<T>(
   keys: readonly string[],
   ask: (key: string) => Promise<T>,

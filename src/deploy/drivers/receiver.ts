@@ -1,4 +1,7 @@
-/** The laptop's end of one `muster receive`. One process serves all requests, because each start of Node takes a quarter of a second. */
+/**
+ * The client side of a `muster receive` process on a host. A single process serves all requests,
+ * because starting Node takes a quarter of a second each time.
+ */
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { ProgramError, UsageError } from '../../base/tools/index.ts'
@@ -25,12 +28,18 @@ export class Receiver {
   #count = 0
 
   constructor([program = '', ...args]: readonly string[]) {
-    this.#child = spawn(program, args, { detached: true }) // Ctrl-C must reach only this process
-    this.#child.stdin.on('error', () => undefined) // the status tells why
+    // Detached, so that Ctrl-C doesn't reach the child process.
+    this.#child = spawn(program, args, { detached: true })
+    this.#child.stdin.on('error', () => undefined) // the exit status explains a write error
     void this.#read()
   }
 
-  /** @throws the operation's error, RefusedError, UsageError; ProgramError if the process ends; the reason of `signal` */
+  /**
+   * Runs an operation on the host and returns its response.
+   * @throws RefusedError, UsageError or a plain Error if the operation fails.
+   * @throws ProgramError if the process exits.
+   * @throws The abort reason if `signal` is aborted.
+   */
   async ask(operation: string, value: object, options: CallOptions): Promise<object> {
     const { signal } = options
     signal?.throwIfAborted()
@@ -51,7 +60,7 @@ export class Receiver {
     }
   }
 
-  /** Ends the connection. The host then stops all operations, and cleans up. */
+  /** Closes the connection. The host then stops all running operations and cleans up. */
   end(): void {
     this.hasEnded = true
     this.#child.kill()

@@ -7,7 +7,10 @@ import { readApplication } from '../../application/index.ts'
 import { pins, withRuntimes } from './runtimes.ts'
 import { projectIn } from './source.ts'
 
-/** Returns the major versions, such as `node-22 npm-10`. */
+/**
+ * Returns the major versions of the runtimes that an application with these files gets, such as
+ * `node-22 npm-10`.
+ */
 async function runtimesOf(
   files: Parameters<typeof folderWith>[0],
   more = 'services: { web: { command: x } }',

@@ -1,4 +1,7 @@
-/** Chooses the versions of Node, Bun and the package managers. Brings them and mise from npm's registry to the hosts. */
+/**
+ * Chooses the versions of Node, Bun and the package managers. Also downloads them and mise from the npm
+ * registry, and installs them on the hosts.
+ */
 import { createHash } from 'node:crypto'
 import { createReadStream, existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -23,11 +26,11 @@ import { cacheFolder, type Work } from './work.ts'
 
 /** The content of `packaging/node.json`. */
 interface Pins {
-  /** The version that runs Muster itself. */
+  /** The Node version that runs Muster itself. */
   readonly version: string
-  /** The version for an application that names none. */
+  /** The Node version for an application that doesn't specify one. */
   readonly lts: string
-  /** The hash of each known package of npm, by `NAME@VERSION`. */
+  /** The integrity hash of each known npm package, keyed by `NAME@VERSION`. */
   readonly integrity: Readonly<Record<string, string>>
 }
 
@@ -36,9 +39,11 @@ export function pins(): Pins {
 }
 
 /**
- * Adds the Node and the Bun of `runtimes` to the packages. If it has neither, a process with a `package.json` gets Node.
- * A version whose hash Muster knows is preferred. So the same files give the same release, without a look at the registry.
- * @throws DeployRefusedError if no version fits
+ * Returns the application with the Node and Bun versions from its `runtimes` setting added to its
+ * packages. If the setting has neither, Node is added if a process has a `package.json`. Versions whose
+ * hash Muster knows are preferred, so that the same files produce the same release without querying the
+ * registry.
+ * @throws DeployRefusedError if no version satisfies the requirements.
  */
 export async function withRuntimes(
   application: ApplicationSpec,
@@ -52,7 +57,8 @@ export async function withRuntimes(
     const written = application.runtimes[name]
     if (written === undefined) continue
     const needs = declarationsOf(folders).filter(each => each.language === name && !each.isWish)
-    // The plan refuses a contradiction.
+    // If the version ranges contradict each other, use the one in `runtimes`. The planner reports the
+    // conflict later.
     const range = intersection([written, ...needs.map(need => need.range)]) ?? written
     runtimes.push(await choose(name, [{ from: 'runtimes', range }], signal))
   }
@@ -70,7 +76,7 @@ export async function withRuntimes(
   }
 }
 
-/** Chooses npm, and the package manager of each lock file. */
+/** Chooses versions for npm and for the package manager that each lock file belongs to. */
 async function managersFor(
   node: Runtime,
   folders: readonly Project[],
@@ -130,7 +136,11 @@ async function choose(
   return { name, version }
 }
 
-/** Returns the package of npm that has a runtime, and the paths of its programs there. @param cpu `x64` or `arm64` */
+/**
+ * Returns the name of the npm package that contains a runtime, and the paths of the runtime's programs
+ * within that package.
+ * @param cpu `x64` or `arm64`.
+ */
 function sourceOf({ name, version }: Runtime, cpu: string): [string, Record<string, string>] {
   const major = Number.parseInt(version, 10)
   if (name === 'node') return [`node-linux-${cpu}`, { node: 'bin/node', nodejs: 'bin/node' }]
@@ -148,9 +158,9 @@ function sourceOf({ name, version }: Runtime, cpu: string): [string, Record<stri
 const downloads = new Map<string, Promise<string>>()
 
 /**
- * Downloads a runtime with npm, unless it is in the cache. Its hash must be the one in `packaging/node.json`.
- * If that has none, npm checks it against the registry's.
- * @returns the path of its archive
+ * Downloads a runtime with npm, unless it is already cached. The archive must match the hash in
+ * `packaging/node.json`. If no hash is listed there, npm checks it against the registry's hash.
+ * @returns The path of the downloaded archive.
  */
 export function download(runtime: Runtime, cpu: string, { output, signal }: Work): Promise<string> {
   const [[name], { version }] = [sourceOf(runtime, cpu), runtime]
@@ -175,7 +185,10 @@ export function download(runtime: Runtime, cpu: string, { output, signal }: Work
   return downloads.get(path) as Promise<string>
 }
 
-/** @throws ProgramError */
+/**
+ * Downloads a runtime and installs it on a host.
+ * @throws ProgramError if the download or the installation fails.
+ */
 export async function installRuntime(
   runtime: Runtime,
   cpu: string,

@@ -7,9 +7,12 @@ import { Connection, ConnectionError } from './ssh.ts'
 
 /** Owns the connections and the temporary files of one command. */
 export class Session implements Disposable {
-  /** A folder that only this user can enter. */
+  /** A temporary directory that only the current user can access. */
   readonly folder = mkdtempSync(join(tmpdir(), 'muster-'))
-  /** The path of a socket has at most 104 bytes on macOS, whose own temporary folder has 50. */
+  /**
+   * The directory for SSH control sockets. It is in /tmp because macOS limits a socket's path to 104
+   * bytes, and the path of its default temporary directory already takes 50.
+   */
   readonly #sockets = mkdtempSync('/tmp/muster-')
   readonly #open: Connection[] = []
   readonly #connectSeconds: number | undefined
@@ -19,7 +22,11 @@ export class Session implements Disposable {
     this.#connectSeconds = connectSeconds
   }
 
-  /** Connects to one host. On a terminal, `ssh` may ask questions. @throws ConnectionError, ProgramError */
+  /**
+   * Connects to one host. If `mayAsk` is true, which is the default on a terminal, `ssh` may prompt the
+   * user.
+   * @throws ConnectionError, ProgramError
+   */
   async connect(destination: string, mayAsk = process.stdin.isTTY === true): Promise<Connection> {
     const connection = await Connection.open(
       destination,
@@ -31,7 +38,11 @@ export class Session implements Disposable {
     return connection
   }
 
-  /** Connects to all hosts at once. On a terminal, it tries the others again one by one, so that `ssh` can ask. @returns them by label */
+  /**
+   * Connects to all hosts in parallel without prompting. On a terminal, it then retries failed hosts
+   * one at a time, so that `ssh` can prompt the user.
+   * @returns The connection or the error for each host, keyed by label.
+   */
   async connectAll(destinations: readonly string[]): Promise<Map<string, Connection | Error>> {
     const attempt = (destination: string, mayAsk: boolean) =>
       this.connect(destination, mayAsk).catch((failure: unknown) => failure as Error)
@@ -49,7 +60,11 @@ export class Session implements Disposable {
     return all
   }
 
-  /** Connects to the first host that answers. @throws an error with the problem of each host */
+  /**
+   * Tries the hosts in order, and returns a connection to the first one that responds.
+   * @param onSkip Called with the problem of each host that can't be reached.
+   * @throws Error if no host responds.
+   */
   async connectAny(
     destinations: readonly string[],
     onSkip: (problem: string) => void,

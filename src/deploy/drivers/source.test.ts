@@ -12,7 +12,10 @@ const TLS = 'balancer: { frontends: { http: { tls: { certificates: [./tls/] } } 
 
 let directory: string
 
-/** The repository and the copies lie beside the folder `outside`. */
+/**
+ * Creates a repository next to the directory `outside`. The copies of the code are created next to
+ * `outside` too.
+ */
 beforeEach(() => {
   directory = mkdtempSync(join(tmpdir(), 'source-'))
   mkdirSync(join(directory, 'repository'))

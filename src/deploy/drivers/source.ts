@@ -31,22 +31,27 @@ import { entriesIn, isFile, LocalTree } from '../protocol/drivers/tree.ts'
 
 const SUBJECT_LENGTH_MAX = 120
 
-/** A pointer of Git LFS is smaller than this, by its specification. */
+/** The Git LFS specification requires pointer files to be smaller than this. */
 const POINTER_BYTES_MAX = 1_024
 const POINTER = /^version https:\/\/git-lfs\S+\r?\n(.+\r?\n)*oid sha256:/
 
 interface SourceFiles {
-  /** It has no file that a setting names as a secret. */
+  /** The application's code, without the files that settings refer to as secrets. */
   readonly code: LocalTree
-  /** The secret files that hosts need, such as certificates, and the results of `partsOfCode`. */
+  /**
+   * The file trees that are sent separately from the code, keyed by part name. They are the secret
+   * files that hosts need, such as certificates, and the trees from `partsOfCode`.
+   */
   readonly secrets: ReadonlyMap<string, LocalTree>
   readonly source: Source
 }
 
 /**
- * Copies the last commit of the current folder, and `include`. The application's own files are left out, so a
- * new host or a new number of replicas needs no build. No path that is read, written or removed passes through a link.
- * @param isDirty true takes the files as they are now, except those that git ignores
+ * Copies the current directory's last commit, plus the paths in the `include` setting, to a temporary
+ * directory. `applicationFiles` such as `muster.yaml` are left out, so that adding a host or changing
+ * the number of replicas doesn't require a build. Symlinks are never followed when a path is read,
+ * written or removed.
+ * @param isDirty True to include uncommitted changes, except for files that git ignores.
  * @throws DeployRefusedError, ProgramError
  */
 export async function collectSource(
@@ -70,7 +75,8 @@ export async function collectSource(
   const taken = takeSecrets(application, folder)
   const code = new LocalTree(folder)
   const secrets = new Map([...taken, ...partsOfCode(application, code)])
-  // The first deploy adds a line to `.gitignore`, which no host needs.
+  // Don't report `.gitignore` as uncommitted, because the first deploy adds a line to it and the hosts
+  // don't need it.
   const isUnsent = (path: string) =>
     path !== '.gitignore' && application.include.every(sent => relative(sent, path).startsWith('..'))
   const source = {
@@ -85,10 +91,12 @@ export async function collectSource(
 }
 
 /**
- * Copies the last commit of the current directory into a new one, without what `.gitattributes` marks as `export-ignore`.
- * @param isDirty true also copies the changes that are not committed
- * @param own paths that don't count as changed
- * @returns the commit's short hash, and the paths that have changed since. @throws DeployRefusedError, ProgramError
+ * Copies the current directory's last commit to a new directory, omitting the paths that
+ * `.gitattributes` marks as `export-ignore`.
+ * @param isDirty True to also copy uncommitted changes.
+ * @param own Paths to leave out of the list of changed paths.
+ * @returns The commit's short hash, and the paths that have changed since that commit.
+ * @throws DeployRefusedError, ProgramError
  */
 export async function exportCommit(folder: string, isDirty: boolean, own: readonly string[] = []) {
   const list = async (...args: string[]) => (await git(...args)).split('\0').filter(Boolean)
@@ -101,7 +109,8 @@ export async function exportCommit(folder: string, isDirty: boolean, own: readon
   mkdirSync(folder)
   await git('-c', 'tar.umask=022', 'archive', '-o', `${folder}.tar`, 'HEAD')
   await run(['tar', '-xf', `${folder}.tar`, '-C', folder])
-  // `git archive` leaves submodules empty.
+  // Copy the submodules' files separately, because `git archive` leaves their directories empty.
+  // Submodules have mode 160000.
   for (const entry of (await list('ls-files', '-z', '--stage')).filter(line =>
     line.startsWith('160000'),
   )) {
@@ -121,7 +130,12 @@ function git(...args: string[]): Promise<string> {
   return run(['git', ...args])
 }
 
-/** Asks git how the commit that runs relates to the last one here. */
+/**
+ * Asks git how the commit that is running on the hosts relates to the local `HEAD`.
+ * @returns `included` if it is an ancestor of `HEAD` or no commit is running, `newer` if it is a
+ *   descendant, and `diverged` if it is neither. If the repository doesn't have the commit, returns
+ *   `cut-off` for a shallow clone and `unknown` otherwise.
+ */
 export async function compareCommit(running: string | undefined): Promise<Facts['runningCommit']> {
   const commit = /^[0-9a-f]+/.exec(running ?? '')?.[0]
   const isAncestor = (older: string, newer: string) =>
@@ -134,12 +148,17 @@ export async function compareCommit(running: string | undefined): Promise<Facts[
     : 'unknown'
 }
 
+/**
+ * Returns a `Project` that reads the files under `root`. It treats `.git`, and paths that pass through
+ * a symlink, as missing.
+ */
 export function projectIn(root: string): Project {
   return new Project({
     read: path => readFileSync(join(root, path)),
     list: path => readdirSync(join(root, path)),
     stat(path) {
-      // The repository's files choose these paths, and git's own directory can have the user's credentials.
+      // Hide `.git`, because it can contain the user's credentials, and the repository's files decide
+      // which paths are read here.
       if (/(^|\/)\.git(\/|$)/i.test(path)) return undefined
       try {
         return statsOf(root, path)
@@ -150,7 +169,11 @@ export function projectIn(root: string): Project {
   })
 }
 
-/** Takes the secret files out of the code, and copies the balancer's. @returns those that hosts need. An `env_file` is none of them */
+/**
+ * Copies the secret files and the load balancer's files to separate trees, and removes the secret files
+ * from the code. Each `env_file` is removed too, but isn't copied.
+ * @returns The trees that the hosts need, keyed by part name.
+ */
 function takeSecrets(application: ApplicationSpec, folder: string): SourceFiles['secrets'] {
   const secrets = pathsInCode(application)
     .filter(isApartFromCode)
@@ -172,7 +195,8 @@ function takeSecrets(application: ApplicationSpec, folder: string): SourceFiles[
     refuseLink(setting, link && relative(folder, join(link.parentPath, link.name)))
     copy(folder, `${folder}-${part}`, path)
   }
-  // An `env_file` can be anywhere on this computer. But only the application's file may say so, and no link.
+  // An `env_file` may be anywhere on the user's machine, but only if `muster.yaml` names that location.
+  // A symlink in the repository must not redirect it.
   for (const path of application.envFiles.filter(name => !isAbsolute(name) && !name.startsWith('../')))
     refuseLink('env_file', linkOn('.', path))
   for (const path of [
@@ -183,7 +207,10 @@ function takeSecrets(application: ApplicationSpec, folder: string): SourceFiles[
   return new Map([...parts].map(part => [part, new LocalTree(`${folder}-${part}`)]))
 }
 
-/** Returns the parts that have only some files of the code: the settings of each database, and the static sites if nothing is built. */
+/**
+ * Yields the parts that consist of a subset of the code: each database's configuration files, and the
+ * static sites if no service has a build command.
+ */
 function* partsOfCode(
   application: ApplicationSpec,
   { folder, entries }: LocalTree,
@@ -229,7 +256,10 @@ function describeFiles(
   }
 }
 
-/** Copies a file, a link or a folder, if `from` has it. A link or a file that is in its way is replaced. */
+/**
+ * Copies a file, symlink or directory from `from` to `to`, if it exists. A file or symlink that is in
+ * the way is replaced.
+ */
 function copy(from: string, to: string, path: string): void {
   const names = relative('.', path).split('/')
   const stats = statsOf(from, path)
@@ -254,10 +284,13 @@ function copy(from: string, to: string, path: string): void {
 function remove(folder: string, path: string): void {
   const [stats, target] = [statsOf(folder, path), join(folder, relative('.', path))]
   if (stats?.isDirectory()) rmSync(target, { recursive: true })
-  else if (stats !== undefined) unlinkSync(target) // in some versions of Node, `rmSync` follows links
+  else if (stats !== undefined) unlinkSync(target) // in some versions of Node, `rmSync` follows symlinks
 }
 
-/** Looks at a path of the repository in `folder`. It does not exist there if its way leads out, or through a link. */
+/**
+ * Returns the `lstat` result for a path inside a directory. Returns undefined if the path doesn't
+ * exist, leads outside the directory, or passes through a symlink.
+ */
 function statsOf(folder: string, path: string): Stats | undefined {
   const names = relative('.', path).split('/')
   const isMissing = (_: string, index: number) =>
@@ -266,7 +299,10 @@ function statsOf(folder: string, path: string): Stats | undefined {
   return lstatSync(join(folder, ...names), { throwIfNoEntry: false })
 }
 
-/** Returns the first link on the way to a relative path, or the path itself if it is one. */
+/**
+ * Returns the first symlink along a relative path, which may be the path itself, or undefined if there
+ * is none.
+ */
 function linkOn(folder: string, path: string): string | undefined {
   const ways = path.split('/').map((_, index, names) => join(...names.slice(0, index + 1)))
   return ways.find(way => statsOf(folder, way)?.isSymbolicLink())

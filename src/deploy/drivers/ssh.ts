@@ -1,4 +1,7 @@
-/** Reaches a host with the user's own `ssh`. So `~/.ssh/config`, agents and bastions work, and host keys are checked. */
+/**
+ * Connects to hosts with the user's own `ssh`, so that `~/.ssh/config`, SSH agents and bastion hosts
+ * work, and host keys are verified.
+ */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
@@ -13,29 +16,35 @@ import {
 import { parseResponse } from '../protocol/survey.ts'
 import { type CallOptions, Receiver } from './receiver.ts'
 
-/** With these, `ssh` ends about 17 s after a silent cut. The master ends soon after this process, however that ends. */
+/**
+ * The options for the SSH master connection. They make `ssh` exit about 17 seconds after the network
+ * silently fails, and shortly after this process exits for any reason.
+ */
 const MASTER_OPTIONS = [
   'ServerAliveInterval=5',
   'ControlPersist=5',
   'RemoteCommand=none',
   'ClearAllForwardings=yes',
-  // With the user's agent, one host could log in to all others.
+  // Never forward the user's SSH agent, because one host could then log in to all the others.
   'ForwardAgent=no',
   'ForwardX11=no',
 ]
 const SSH_FAILED = 255
 
-/** The connection to a host has failed or ended. */
+/** Thrown when the SSH connection to a host can't be established or is lost. */
 export class ConnectionError extends Error {}
 
-/** One master connection. All commands run as root. */
+/** An SSH master connection to one host. All commands on it run as root. */
 export class Connection implements Disposable {
   readonly destination: string
-  /** The command for a session in the master connection. It never opens another connection. */
+  /**
+   * The `ssh` command that opens a session over the master connection. It never falls back to opening a
+   * new connection.
+   */
   readonly #ssh: readonly string[]
   readonly #ended = new AbortController()
   #sudo: readonly string[] = []
-  /** One `muster receive` for each application. */
+  /** The running `muster receive` processes, keyed by application name. */
   readonly #sessions = new Map<string, Receiver>()
 
   private constructor(destination: string, socket: string) {
@@ -44,8 +53,10 @@ export class Connection implements Disposable {
   }
 
   /**
-   * @param socket a path of at most 80 bytes, in a folder that only this user can enter
-   * @param mayAsk true lets `ssh` ask on the terminal, for example about an unknown host key
+   * Opens a master connection, and checks that commands can run as root.
+   * @param socket The path of the control socket. It must be at most 80 bytes long, and in a directory
+   *   that only the current user can access.
+   * @param mayAsk True to let `ssh` prompt on the terminal, for example about an unknown host key.
    * @throws ConnectionError
    */
   static async open(
@@ -65,7 +76,8 @@ export class Connection implements Disposable {
     })
     let words = ''
     master.stderr.on('data', chunk => (words = `${words}${chunk}`.slice(-2_000)))
-    // A bastion's `ssh` keeps this pipe open for as long as the connection lasts.
+    // Wait for `exit` rather than `close`, because the `ssh` process for a bastion host keeps stderr
+    // open for as long as the connection lasts.
     const [status] = (await once(master, 'exit').catch(() => [undefined])) as [number | undefined]
     if (status === undefined) throw new ConnectionError('ssh is not installed on your machine')
     if (status !== 0) await Promise.race([once(master, 'close'), setTimeout(200)])
@@ -85,14 +97,21 @@ export class Connection implements Disposable {
     return connection
   }
 
-  /** @returns the standard output, unless `onLine` is given. @throws ProgramError, ConnectionError */
+  /**
+   * Runs a command on the host as root.
+   * @returns The standard output, unless `onLine` is given.
+   * @throws ProgramError if the command fails, or ConnectionError if the connection is lost.
+   */
   async run(command: readonly string[], options: RunOptions = {}): Promise<string> {
     const failure = options.failure ?? `${command[0]} failed:`
     const whole = [...this.#ssh, 'host', this.#lineOf(command)]
     return await run(whole, { ...options, failure }).catch(rethrow)
   }
 
-  /** Runs one operation of `muster receive`. @throws the errors of `Receiver.ask`, ConnectionError, InvalidResponseError */
+  /**
+   * Runs one operation through `muster receive` on the host, and returns the validated response.
+   * @throws ConnectionError, InvalidResponseError, or any error of `Receiver.ask`.
+   */
   async call<Name extends Operation>(
     application: string,
     name: Name,
@@ -107,14 +126,18 @@ export class Connection implements Disposable {
     return parseResponse(OPERATIONS[name].response, response) as ResponseFor<Name>
   }
 
-  /** Ends `muster receive`, by default for all applications. The next operation starts it again, as it must after an upgrade. */
+  /**
+   * Stops the `muster receive` process of one application, or of all applications by default. The next
+   * operation starts a new process, which is necessary after Muster is upgraded.
+   */
   endReceiver(application?: string): void {
     for (const [name, session] of this.#sessions) if (name === (application ?? name)) session.end()
   }
 
   /**
-   * Runs a command with this process's input and output, and with a terminal if there is one.
-   * @returns its exit status
+   * Runs a command on the host with this process's standard input and output, allocating a terminal if
+   * this process has one.
+   * @returns The command's exit status.
    */
   async interact(command: readonly string[]): Promise<number> {
     const terminal = process.stdin.isTTY && process.stdout.isTTY ? ['-t', '-o', 'LogLevel=QUIET'] : []
@@ -123,7 +146,10 @@ export class Connection implements Disposable {
     return status ?? 1
   }
 
-  /** Lets a local port lead to an address of the host, until this connection ends. @throws ProgramError */
+  /**
+   * Forwards a local port to the address `target` on the host, until this connection is closed.
+   * @throws ProgramError
+   */
   async forward(localPort: number, target: string): Promise<void> {
     await run([...this.#ssh, '-O', 'forward', '-L', `127.0.0.1:${localPort}:${target}`, 'host'])
   }
@@ -144,7 +170,10 @@ export class Connection implements Disposable {
   }
 }
 
-/** Returns the name or the address that `ssh` connects to. Undefined if it does not say. */
+/**
+ * Returns the host name or address that `ssh` would connect to for a destination, or undefined if
+ * `ssh -G` doesn't report one.
+ */
 export async function hostnameOf(destination: string): Promise<string | undefined> {
   const config = await run(['ssh', '-G', '--', destination]).catch(() => '')
   return /^hostname (.*)/m.exec(config)?.[1]

@@ -1,4 +1,7 @@
-/** Exports and deletes volumes and snapshots. It needs only SSH: no secrets, no build and no commit. */
+/**
+ * Exports and deletes volumes and snapshots. This only requires SSH access, and no secrets, build or
+ * commit.
+ */
 import { joinNames, messageOf, printable, UsageError } from '../../base/tools/index.ts'
 import { isDumped } from '../../host/volumes/index.ts'
 import { isWrittenVolume } from '../../replicas/applications/index.ts'
@@ -11,7 +14,7 @@ import { Connection, ConnectionError } from './ssh.ts'
 import { fromAnyCopy, readFromHost, withProgress } from './transfers.ts'
 import { call, type Caller, type Output } from './work.ts'
 
-/** The data of one application on the hosts that SSH reaches. */
+/** Gives access to one application's volumes and snapshots on the hosts that are reachable over SSH. */
 export class StoredData implements Disposable {
   readonly #session: Session
   readonly #work: Caller
@@ -24,8 +27,10 @@ export class StoredData implements Disposable {
   }
 
   /**
-   * @param application the name on the hosts. After a rename, it differs from the one in `muster.yaml`
-   * @throws if no host answers
+   * Connects to the hosts, and skips those that are unreachable with a warning.
+   * @param application The application's name on the hosts. After a rename, it differs from the name in
+   *   `muster.yaml`.
+   * @throws ConnectionError if no host responds.
    */
   static async connect(
     application: string,
@@ -56,9 +61,9 @@ export class StoredData implements Disposable {
   }
 
   /**
-   * Writes a snapshot, or else a volume's present contents, into a new directory.
-   * @param options.snapshot the beginning of an ID
-   * @returns what was exported, as text
+   * Exports a snapshot to a new directory, or the volume's current contents if no snapshot is given.
+   * @param options.snapshot A prefix of the snapshot's ID.
+   * @returns A description of what was exported, for use in a message.
    */
   async export(
     volume: string,
@@ -91,7 +96,10 @@ export class StoredData implements Disposable {
     return `the snapshot ${shortIdOf(snapshot)} of ${volume}`
   }
 
-  /** @param prefix the beginning of an ID. @throws UsageError unless exactly one snapshot has it */
+  /**
+   * Returns the snapshot whose ID starts with `prefix`.
+   * @throws UsageError unless exactly one snapshot matches.
+   */
   async findSnapshot(prefix: string): Promise<ListedSnapshot> {
     const matches = (await this.#listSnapshots()).filter(({ id }) => id.startsWith(prefix))
     const [snapshot] = matches
@@ -101,7 +109,10 @@ export class StoredData implements Disposable {
     )
   }
 
-  /** Deletes a snapshot from all hosts. Its copy in `backup.repository` is unpinned, and expires like any other. */
+  /**
+   * Deletes a snapshot from all hosts. Its copy in `backup.repository` is only unpinned, so that it
+   * expires like any other snapshot.
+   */
   async deleteSnapshot({ id }: ListedSnapshot): Promise<void> {
     for (const host of this.#hosts) await call(this.#work, host, 'deleteSnapshot', { id })
   }
@@ -112,8 +123,9 @@ export class StoredData implements Disposable {
 
   /**
    * Returns the host that has a volume.
-   * @param takesNewest true chooses the newest generation if several hosts have one
-   * @throws UsageError if that isn't clear
+   * @param takesNewest True to choose the host with the newest generation if several hosts have the
+   *   volume.
+   * @throws UsageError unless exactly one host matches and that host is reachable.
    */
   async findHostOf(volume: string, takesNewest: boolean): Promise<string> {
     const lists = await Promise.allSettled(
@@ -141,7 +153,10 @@ export class StoredData implements Disposable {
     this.#session[Symbol.dispose]()
   }
 
-  /** If a database server can't start on its files, the operator gets those files instead. */
+  /**
+   * Downloads a volume or snapshot to `directory`. If a database dump fails, for example because the
+   * server can't start on its files, the raw files are exported instead.
+   */
   async #save(
     host: string,
     request: RequestFor<'beginRead'>,
@@ -169,6 +184,10 @@ export class StoredData implements Disposable {
     }
   }
 
+  /**
+   * Returns the latest snapshot of the files that were set aside from a volume. Throws a `UsageError`
+   * if there is none, or if several hosts have one.
+   */
   async #findSetAside(volume: string): Promise<ListedSnapshot> {
     const all = (await this.#listSnapshots()).filter(
       each => each.volume === volume && each.reason === 'set-aside',

@@ -1,4 +1,7 @@
-/** Offers a stored release to the hosts, starts the agents' job, and tells the user how it ends. */
+/**
+ * Offers a stored release to the hosts, starts the deploy job on an agent, and reports the job's
+ * progress and outcome to the user.
+ */
 import { randomUUID } from 'node:crypto'
 import { messageOf, shell } from '../../base/tools/index.ts'
 import { RefusedError } from '../../cluster/api/index.ts'
@@ -12,12 +15,23 @@ import { call, type Caller, onEach, type Output } from './work.ts'
 
 export type Pace = Pick<RequestFor<'begin'>, 'atOnce' | 'watchFor' | 'ignoresErrors'>
 
-/** Ctrl-C must not end these calls, because the job goes on without them. */
+/**
+ * The options for calls that Ctrl-C must not cancel, because the deploy job would keep running without
+ * them.
+ */
 const UNINTERRUPTED = { signal: undefined }
-/** A worker that runs, or a host without a replica, is no news. */
+/**
+ * Successful rollout results that are too routine to print permanently, such as a running worker or a
+ * host without a replica. They are only shown as progress.
+ */
 const QUIET = ['rollout-running', 'rollout-no-replica', 'switched']
 
-/** @throws if the release cannot be offered. Then nothing that runs has changed */
+/**
+ * Offers the release to the hosts that don't have it yet, and waits until they have switched to it or
+ * rolled back.
+ * @returns The outcome, or `overtaken` if another deploy started first.
+ * @throws Error if the release can't be offered, in which case the running services are unchanged.
+ */
 export async function runSwitch(
   input: Switch,
   pace: Pace,
@@ -27,7 +41,8 @@ export async function runSwitch(
   try {
     await onEach(behind, host => call(work, host, 'offer', offer))
   } catch (failure) {
-    // The agents have checked the release before. So a refusal now is about its number.
+    // The agents already validated the release itself, so a refusal here means that another deploy has
+    // taken its deploy number.
     if (failure instanceof Error && failure.cause instanceof RefusedError) return 'overtaken'
     throw failure
   }
@@ -42,7 +57,10 @@ export async function runSwitch(
   }
 }
 
-/** Waits for hosts that have missed the active release. They need no migration and no watch. */
+/**
+ * Waits until the hosts that missed the active release are running it. They need neither a migration
+ * nor a canary check.
+ */
 async function catchUp({ hosts }: Switch, work: Caller): Promise<Outcome> {
   const all = await onEach(
     hosts.map(({ label: host, services }) => ({ host, services })),
@@ -100,7 +118,7 @@ async function awaitOtherJob(host: string, job: DeployBegun, work: Caller): Prom
     if (!hasTold) work.output.say(`waiting for a deploy by ${user} to finish`)
     hasTold = true
   }
-  // After an error, the next round asks the hosts again.
+  // Ignore errors, because the next planning round asks the hosts again.
   await call(work, host, 'follow', job, { onReport }).catch(() => work.signal.throwIfAborted())
   return 'overtaken'
 }

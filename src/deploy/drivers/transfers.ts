@@ -1,4 +1,7 @@
-/** Stages and verifies the new contents of volumes. Between two hosts, data travels through this machine, so a partition between them doesn't matter. */
+/**
+ * Stages and verifies the new contents of volumes. Data that moves between two hosts passes through the
+ * user's machine, so it works even during a network partition between them.
+ */
 import { formatBytes, messageOf, shell } from '../../base/tools/index.ts'
 import { isDumped } from '../../host/volumes/index.ts'
 import { type Copy, shortIdOf } from '../../replicas/backups/index.ts'
@@ -9,7 +12,11 @@ import { openLocalArchive } from './local-archives.ts'
 import { ConnectionError } from './ssh.ts'
 import { call, type Caller, onEach, type Work } from './work.ts'
 
-/** Does everything that doesn't need the application to stop. @throws if it fails. The fenced hosts then run again */
+/**
+ * Does the part of the staging that can happen while the application is still running. On the hosts in
+ * `fences`, it first stops the services that write to the volumes.
+ * @throws Error if staging fails, after trying to restart those services.
+ */
 export async function stageEarly(
   { transfers, fences, input }: StepOf<'stage'>,
   work: Work,
@@ -33,9 +40,11 @@ export async function stageEarly(
 }
 
 /**
- * Stages and verifies new contents. It changes no volume, except for an `in-place` transfer.
- * @param hosts those that report `input.id` afterwards
- * @throws an error that names the volume
+ * Stages and verifies the new contents of volumes. No volume is changed, except by an `in-place`
+ * transfer.
+ * @param hosts The hosts on which to run the verification. Afterwards, they report `input.id` as
+ *   staged.
+ * @throws Error that names the volume or host that failed.
  */
 export async function stageAll(
   transfers: readonly Transfer[],
@@ -65,16 +74,19 @@ export async function stageAll(
   }
 }
 
-/** Opens an archive on a host. Its `pieces` don't include `LAST_PIECE`. */
+/**
+ * Starts reading a volume or snapshot from a host as an archive. The returned `pieces` don't include
+ * the `LAST_PIECE` end marker.
+ */
 export async function readFromHost(work: Caller, host: string, request: RequestFor<'beginRead'>) {
   const { format, bytes } = await call(work, host, 'beginRead', request)
   const ask = () => {
     const piece = call(work, host, 'readArchive', {})
-    piece.catch(() => undefined) // nobody waits for it if the reader gives up
+    piece.catch(() => undefined) // avoid an unhandled rejection if the consumer stops early
     return piece
   }
   async function* read(): AsyncGenerator<Piece> {
-    // The host prepares the next piece while this one is consumed.
+    // Request the next piece before yielding this one, so that the host can prepare it in the meantime.
     for (let piece = await ask(); piece.payload; ) {
       const next = ask()
       yield piece
@@ -84,7 +96,11 @@ export async function readFromHost(work: Caller, host: string, request: RequestF
   return { format, bytes, pieces: read() }
 }
 
-/** Passes pieces on, and shows a progress bar. @param totalBytes an estimate. Without it, only the count is shown */
+/**
+ * Yields the pieces unchanged, and calls `show` with a progress bar for each of them.
+ * @param totalBytes The estimated total size. If it is undefined, only the number of bytes so far is
+ *   shown.
+ */
 export async function* withProgress(
   pieces: AsyncIterable<Piece>,
   totalBytes: number | undefined,
@@ -163,7 +179,7 @@ async function stage(
   }
 }
 
-/** Tries the copies of a snapshot in turn, because one may be damaged. */
+/** Calls `attempt` with each copy of a snapshot until one succeeds, because a copy may be damaged. */
 export async function fromAnyCopy(
   { copies }: { readonly copies: readonly Copy[] },
   work: Caller,
@@ -184,7 +200,10 @@ export async function fromAnyCopy(
     }
 }
 
-/** Says what to do if a database server doesn't accept a snapshot. */
+/**
+ * Returns lines of advice for when a database server rejects the dump in a snapshot. Returns no lines
+ * for other kinds of transfer.
+ */
 function adviceAfter({ volume, source }: Transfer, { output }: Work): string[] {
   if (source.kind !== 'snapshot') return []
   const { fileOption } = output.wording

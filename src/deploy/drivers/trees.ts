@@ -1,4 +1,7 @@
-/** Builds the parts of a release, and brings them to the hosts, through this computer. */
+/**
+ * Builds the file trees that make up a release, and copies them to the hosts through the user's
+ * machine.
+ */
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,7 +13,7 @@ import type { RequestFor } from '../protocol/operations.ts'
 import type { Agent } from '../protocol/survey.ts'
 import { call, type Work } from './work.ts'
 
-/** The trees that each host has. */
+/** The names of the file trees that each host already has, keyed by host label. */
 export type Holders = Readonly<Record<string, Pick<Agent, 'trees'> | undefined>>
 
 const UPLOADS_AT_ONCE = 4
@@ -27,7 +30,10 @@ export class Trees {
     this.#work = work
   }
 
-  /** Lets the hosts get a tree from this computer. @returns its name */
+  /**
+   * Registers a file tree on the user's machine, so that it can be uploaded to hosts.
+   * @returns The tree's name, which is the prefix followed by the tree's digest.
+   */
   add(prefix: string, tree: LocalTree): string {
     const name = `${prefix}.${tree.digest}`
     this.#local.set(name, tree)
@@ -60,7 +66,8 @@ export class Trees {
 
   async buildImage(step: StepOf<'build-image'>, onLine: (line: string) => void): Promise<void> {
     const { application, output, signal } = this.#work
-    // Two builds of the same sources differ, so each has a tag of its own.
+    // Give each build a unique tag, because two builds of the same sources can produce different
+    // images.
     const prefix = step.input.prefix + randomBytes(6).toString('hex')
     const [cwd, folder] = [join(this.#work.folder, 'code'), join(this.#work.folder, prefix)]
     output.say(`building the image of ${step.service} for ${step.platform}`)
@@ -75,14 +82,18 @@ export class Trees {
     this.built.push(this.add(prefix, new LocalTree(folder)))
   }
 
-  /** Brings a release to a host, and lets its agent check it. Nothing that runs changes. */
+  /**
+   * Copies a release to a host, and has the host's agent validate it. The running services aren't
+   * affected.
+   */
   async deliver(host: string, delivery: Delivery, holders: Holders): Promise<void> {
     const { output, signal } = this.#work
     const { trees = [], standbyTrees = [] } = delivery.release
     await this.#prepare(host, delivery)
     await this.#bring(host, [...trees, ...standbyTrees], holders)
     let { assets } = delivery
-    // Old pages can also ask a new host for their scripts. Without them, the deploy still goes on.
+    // Also send the assets of earlier releases, because pages that are already open in a browser may
+    // request them from a new host. The deploy continues even if this fails.
     await this.#bring(
       host,
       assets.flatMap(({ earlier }) => earlier ?? []),
@@ -109,7 +120,11 @@ export class Trees {
     }
   }
 
-  /** Tries one host after the other, because each may be lost, or have a damaged file. */
+  /**
+   * Copies a tree to `host` from the user's machine, or else from one of the `others`. They are tried
+   * in turn, because any of them may be unreachable or have a damaged file.
+   * @returns The number of bytes sent.
+   */
   async #copy(tree: string, host: string, others: readonly string[]): Promise<number> {
     const { output, signal } = this.#work
     const local = this.#local.get(tree)
@@ -146,8 +161,9 @@ export class Trees {
 }
 
 /**
- * Builds an image, and unpacks it into a folder. Its layers keep their file names there, so only new
- * ones travel. The local engine keeps only the last image of each platform under a name, for its cache.
+ * Builds a Docker image and unpacks it into a directory. Unchanged layers keep their file names there,
+ * so only new layers have to be uploaded. Docker on the user's machine keeps a tag only for the latest
+ * image of each platform, as a build cache.
  * @throws ProgramError
  */
 async function buildImage(

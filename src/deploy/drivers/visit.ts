@@ -1,4 +1,4 @@
-/** Requests the application from this computer, as a visitor does. */
+/** Checks the deployed application by requesting it from the user's machine, like any other client. */
 import { setTimeout as pause } from 'node:timers/promises'
 import {
   alertText,
@@ -16,15 +16,20 @@ import { hostnameOf } from './ssh.ts'
 import { probeAndJudge, tryPorts } from './visitor.ts'
 import { call, type Work } from './work.ts'
 
-/** A balancer that is alone calls the hook after 30 s, and then the former records must expire. */
+/**
+ * How long to wait for the failover hook to move a domain. A lone load balancer calls the hook after 30
+ * seconds, and then the old DNS records have to expire.
+ */
 const MOVE_MS = 90_000
 
 /**
- * Returns the application's addresses, when their certificates are there. If the domains are new, or if nothing
- * else was to do, it also requests each, and prints the problems. It always tries the ports of several balancers.
+ * Waits for the application's certificates and returns its URLs. If the domains are new, or if the
+ * deploy had nothing else to do (`isRepeat`), it also requests each URL and prints any problems. If
+ * there are several load balancers, it always checks that their ports are open.
  *
- * If a host is missing, it also requests the addresses, because DNS may still lead to that host. Such a request does not
- * change `works`. Otherwise the operator might repeat a good restore, and lose the newer writes.
+ * If a host is missing (`lacksHost`), the URLs are requested too, because DNS may still resolve to that
+ * host. A failure in that case doesn't set `works` to false. Otherwise the operator might repeat a
+ * successful restore, and lose the data written since then.
  */
 export async function visitSite(
   entrance: Entrance,
@@ -47,7 +52,8 @@ export async function visitSite(
   for (const address of mustWork || lacksHost ? addresses : []) {
     const failed = await request(address, addresses, entrance, untilMs, work)
     if (failed === undefined) continue
-    // A live site moves to Muster by a deploy first, and a change of DNS afterwards.
+    // Only print a note, because a live site is normally migrated to Muster by deploying first and
+    // changing DNS afterwards.
     if (
       failed.outcome === 'elsewhere' ||
       (failed.outcome === 'unclear' && failed.status !== undefined)
@@ -85,7 +91,8 @@ export async function visitSite(
 
 function addressesOf({ domains, httpPort, httpsPort }: Entrance, ip: string): string[] {
   const all = domains.map(splitDomain)
-  // A path is no page for visitors, if the same name has a first page.
+  // Skip an entry with a path if the same domain is also served at its root, because the root is the
+  // page that users open.
   const pages = all.filter(
     ({ host, path }) => path === '' || !all.some(other => other.host === host && other.path === ''),
   )
@@ -96,7 +103,11 @@ function addressesOf({ domains, httpPort, httpsPort }: Entrance, ip: string): st
   })
 }
 
-/** @returns whether they are valid. Undefined if the balancer does not say */
+/**
+ * Waits for the load balancers to obtain the certificates.
+ * @returns Whether the certificates are valid, or undefined if the first load balancer didn't report a
+ *   result.
+ */
 async function awaitCertificates(
   { balancers, domains, awaitsDns }: Entrance,
   work: Work,
@@ -111,12 +122,16 @@ async function awaitCertificates(
       { onLine: line => work.output[show](line, host) },
     ).catch(failure => work.output.say(messageOf(failure), host))
   const { areValid } = (await waitOn(first, 'say')) ?? {}
-  // DNS may lead to any balancer, and the others get a new certificate a moment later.
+  // Also wait for the other load balancers, because DNS may resolve to any of them and they receive a
+  // new certificate slightly later.
   if (areValid) await Promise.all(others.map(other => waitOn(other, 'progress')))
   return areValid
 }
 
-/** @returns a failed probe, unless one address of the name works */
+/**
+ * Requests a URL, and retries until `untilMs` while the request doesn't reach these hosts.
+ * @returns A failed probe, or undefined if the URL works on at least one of the domain's IP addresses.
+ */
 async function request(
   address: string,
   all: readonly string[],

@@ -1,4 +1,4 @@
-/** Sends requests from this computer, as a user does. */
+/** Probes sites and ports from the user's machine, like any other client. */
 import { type AskForLogs, judgeProbes, type Probe } from '../../balancer/probes/index.ts'
 import { MARKS_MAX } from '../../balancer/probes/routes.ts'
 import type { ProbeLog } from '../../balancer/probes/responses.ts'
@@ -9,8 +9,8 @@ import type { RequestFor } from '../protocol/operations.ts'
 const CONNECT_MS = 5_000
 
 /**
- * Runs the probes of one site, and has the load balancers confirm them.
- * @param askers one function for each load balancer
+ * Probes one site, and checks in the load balancers' logs that the probes arrived there.
+ * @param askers One function for each load balancer, which queries its probe log.
  */
 export async function probeAndJudge(
   probe: () => Promise<Probe[]>,
@@ -35,6 +35,7 @@ export interface PublicBalancer {
   readonly httpsPort?: number | undefined
 }
 
+/** Tests whether each load balancer's HTTP and HTTPS ports are open on each of its IP addresses. */
 export function tryPorts(balancers: readonly PublicBalancer[]): Promise<TriedPort[]> {
   const tries = balancers.flatMap(({ host, ips, httpPort, httpsPort }) =>
     ips.flatMap(ip =>

@@ -1,4 +1,7 @@
-/** The host a has the database, b keeps its backups, both are load balancers, and c only runs jobs. */
+/**
+ * Tests which hosts are sent which secrets. Host `a` has the database, `b` keeps its backups, both are
+ * load balancers, and `c` only runs jobs.
+ */
 import { expect, test } from 'vitest'
 import { DB, ModelSite, WEB } from '../../../test/support/model-site.ts'
 import { readApplication } from '../../application/index.ts'
@@ -15,7 +18,10 @@ const OFFSITE = { ...FILE.backup, env: {} }
 const TREE = { payload: Buffer.alloc(0) }
 const DIGEST = '0'.repeat(32)
 
-/** @returns the hosts to which a request is really sent */
+/**
+ * Tries to send a request to every host.
+ * @returns the names of the hosts that received it, joined into one string such as `ab`
+ */
 async function sendToAll(kind: 'deploy' | 'restore', ...[name, request]: Request): Promise<string> {
   const application = readApplication([{ path: 'muster.yaml', text: JSON.stringify(FILE) }], {})
   const reached: string[] = []

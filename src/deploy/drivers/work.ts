@@ -1,4 +1,4 @@
-/** The things that the drivers of one command share. */
+/** The context and helpers that all the drivers of one command share. */
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { groupBy, messageOf } from '../../base/tools/index.ts'
@@ -8,36 +8,42 @@ import type { Operation, RequestFor, ResponseFor } from '../protocol/operations.
 import type { CallOptions } from './receiver.ts'
 import type { Connection } from './ssh.ts'
 
-/** `host` is the label of the host that a text is about. */
+/**
+ * Prints a command's messages. The optional `host` parameter is the label of the host that a message is
+ * about.
+ */
 export interface Output {
   readonly wording: Wording
-  /** Prints lines that stay. */
+  /** Prints a permanent message, unlike `progress`. */
   say(text: string, host?: string): void
-  /** Shows what happens now. */
+  /** Shows a temporary status line about the current activity. */
   progress(text: string, host?: string): void
   /** Masks the application's secrets, and makes the text printable. */
   safe(text: string): string
   remark(remark: Remark): void
 }
 
+/** The context of one command: its application, output, abort signal and connections. */
 export interface Work {
   readonly application: string
   readonly output: Output
   readonly signal: AbortSignal
-  /** A temporary folder. */
+  /** The path of the command's temporary directory. */
   readonly folder: string
   readonly connectionTo: (host: string) => Connection
   readonly mayReceive: (host: string, secret: Secret) => boolean
 }
 
-/** The part of `Work` that only asks `muster receive`. */
+/** The part of `Work` that is needed to run operations through `muster receive`. */
 export interface Caller extends Pick<Work, 'application' | 'output' | 'signal' | 'mayReceive'> {
   readonly connectionTo: (host: string) => Pick<Connection, 'call'>
 }
 
 /**
- * Runs an operation on a host. By default, Ctrl-C ends it.
- * @throws the errors of `Connection.call`, or if the request has a secret that this host must not get. Nothing is sent then
+ * Runs an operation on a host. By default, Ctrl-C cancels it.
+ * @throws Error, without sending anything, if the request contains a secret that this host must not
+ *   receive.
+ * @throws Any error of `Connection.call`.
  */
 export async function call<Name extends Operation>(
   { connectionTo, application, signal, output, mayReceive }: Caller,
@@ -55,7 +61,10 @@ export async function call<Name extends Operation>(
   return await connectionTo(host).call(application, name, request, { signal, onLine, ...options })
 }
 
-/** Works on all hosts, and waits for all. @throws an error that names each host that has failed */
+/**
+ * Runs `work` for each host or per-host item in parallel, and waits until all calls have finished.
+ * @throws Error that names every host on which the call failed.
+ */
 export async function onEach<Item extends string | { readonly host: string }, T>(
   items: readonly Item[],
   work: (item: Item) => Promise<T>,

@@ -1,3 +1,6 @@
-/** The half of a deploy that runs on a server, as root. It copies out of an application's folders only when nothing runs in them. */
+/**
+ * The part of a deploy that runs on each host, as root. It only copies files out of an application's
+ * directories while nothing is running in them.
+ */
 export { receive } from './drivers/receive.ts'
 export { deleteVolume, REPOSITORY_NAME } from './drivers/deletions.ts'

@@ -1,6 +1,9 @@
-/** Recognises the lines with which a build reports a missing compiler, header or tool. Pure. */
+/**
+ * Recognizes the lines in which a build reports a missing compiler, header or tool. This file does no
+ * I/O.
+ */
 
-/** Maps what a build lacks to the Debian packages that have it. */
+/** Maps the name of a missing header or tool to the Debian package that provides it. */
 const PACKAGES: readonly (readonly [RegExp, string])[] = [
   [/^(Python|pyconfig)\.h$/, 'python3-dev'],
   [/^(([\w-]+-)?(gcc|g\+\+)|cc|c\+\+|make|stdio\.h|stdlib\.h|limits\.h)$/, 'build-essential'],
@@ -15,13 +18,22 @@ const PACKAGES: readonly (readonly [RegExp, string])[] = [
   [/^pkg-config$/, 'pkg-config'],
   [/^git$/, 'git'],
 ]
-/** The wording of gcc, the shells, setuptools, node-gyp and Go. The one group that matches is the missing file. */
+/**
+ * Matches the "not found" errors of gcc, shells, setuptools, node-gyp and Go. Exactly one capture group
+ * matches, and it holds the name of the missing file.
+ */
 const MISSING =
   /fatal error: ([\w./+-]+): No such file|([\w.+-]+)(?::| executable) (?:command )?not found(?!:)|command '(?:[\w/]*\/)?([\w.+-]+)' failed: No such file|not found: ([\w.+-]+)|compiler "([\w.+-]+)" not found/
-/** Longer lines are minified code or progress bars. */
+/**
+ * Only this many characters of a line are searched, because longer lines are minified code or progress
+ * bars.
+ */
 const LINE_LENGTH_MAX = 500
 
-/** Returns advice if a line of a build's output reports something that a Debian package provides. */
+/**
+ * Returns advice on which Debian package to install, if a line of build output reports a missing header
+ * or tool.
+ */
 export function adviseOnMissingPackage(line: string): string | undefined {
   const missing = MISSING.exec(line.slice(0, LINE_LENGTH_MAX))?.slice(1).find(Boolean)
   if (missing === undefined) return undefined

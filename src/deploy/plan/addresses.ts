@@ -1,6 +1,8 @@
 /**
- * A host's word about itself changes no other host. The laptop gives it an address once, and the balancers record
- * that. With an address of its choice, a host would get the requests and queries for whoever has it (docs/decisions/0071).
+ * Checks the IP addresses that hosts report for themselves. `muster deploy` assigns each host its
+ * address once, and the load balancers record it. A host's own report must not change that record,
+ * because a host that could choose its address would receive the requests and queries meant for the
+ * real owner of that address (docs/decisions/0071).
  */
 import { labelOf } from '../../application/index.ts'
 import { isTunnelRange, type Peer } from '../protocol/tunnel.ts'
@@ -18,14 +20,18 @@ export function* checkAddresses(
     .filter(({ status }) => status === 'alive')
   for (const member of site.members) {
     const { ip, node } = member.agent
-    // A host without a record is new, or the file has another name for it.
+    // If no address is recorded for a host, either the host is new, or `muster.yaml` now lists it under
+    // another name.
     const isSeen = balancers.length === 0 || seen.some(other => other.ip === ip && other.name === node)
     if (!isSeen && isUnrecorded(site, member)) yield { code: 'address-changed', host: member.label, ip }
     else yield* checkAddress(site, member, ip)
   }
 }
 
-/** The operator confirms a new address by `cluster.bind`. */
+/**
+ * Yields a finding if `ip` differs from the host's recorded address, or belongs to another host. The
+ * operator can confirm a new address by setting `cluster.bind`.
+ */
 export function* checkAddress(
   site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
   { label: host, bind }: HostFacts,
@@ -49,7 +55,10 @@ export function* checkAddress(
   else if (holder !== undefined) yield { code: 'address-taken', host, holder }
 }
 
-/** True if only the host itself says where it is. `checkAddress` has nothing to compare then. */
+/**
+ * Returns true if the only source for a host's IP address is the host itself, so that `checkAddress`
+ * has nothing to compare it with.
+ */
 export function isUnrecorded(
   site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
   { agent, bind, label }: Member,
@@ -63,8 +72,11 @@ export function isUnrecorded(
 }
 
 /**
- * Returns the hosts of the tunnel, as the balancers have them. Without a balancer, only ranges that Muster would choose count.
- * @param about the host in question. A plain host does not vouch for itself
+ * Returns the tunnel's peers, as recorded on the load balancers. If no load balancer is running, the
+ * other hosts' records are used, but tunnel addresses only count if they are in a range that Muster
+ * would choose.
+ * @param about the label of the host being checked. Its own records are ignored, unless it is or will
+ *   be a load balancer.
  */
 export function recordedPeersOf(
   site: Pick<Site, 'hosts' | 'members' | 'named'>,

@@ -1,4 +1,4 @@
-/** Says which host gets a copy of which host's backups, and gives each host its settings for that. */
+/** Decides which hosts keep copies of other hosts' backups, and plans each host's backup settings. */
 import { isDeepStrictEqual } from 'node:util'
 import { type ApplicationSpec, labelOf, saltedHash } from '../../application/index.ts'
 import { isSameVolume, usesOf } from '../../replicas/applications/index.ts'
@@ -12,7 +12,11 @@ import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
 import { nextServerOf } from './transfers.ts'
 
-/** @param volumes those of the next release. The former ones count, too, because that release may fail */
+/**
+ * Yields the steps that update each host's backup settings, and the related findings.
+ * @param volumes the volumes of the next release. The existing volumes are backed up too, because that
+ *   release may fail.
+ */
 export function* planBackups(
   site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'history' | 'volumes'>,
   volumes: readonly Volume[],
@@ -31,7 +35,7 @@ export function* planBackups(
     const mayUpload = offsiteHostsOf(application).includes(host)
     if (dataHostsOf(application).includes(host)) yield* checkBackupHost(site, member, copyHost)
     const pulled = [
-      // A host that is skipped, or lost, keeps its place.
+      // Keep the sources that this deploy doesn't reach, such as a skipped or lost host.
       ...Object.entries(before?.sources ?? {}).filter(([ip]) =>
         members.every(other => other.agent.ip !== ip),
       ),
@@ -45,7 +49,8 @@ export function* planBackups(
         interval,
         exclude,
         include,
-        // A host that the data leaves needs what it has until this deploy has succeeded.
+        // If the data is moving off this host, the host keeps its offsite credentials until the deploy
+        // has succeeded.
         offsite: mayUpload ? offsiteOf(application) : before?.offsite,
         copyHost,
         sources: Object.fromEntries(pulled),
@@ -89,14 +94,17 @@ export function backedUpVolumesOf({ services, backup }: ApplicationSpec): string
   return usesOf(services).flatMap(({ name }) => (isBackedUp(name, backup) ? name : []))
 }
 
-/** Returns the host that lists the snapshots in `backup.repository`, if the plan needs them, and a host can do that yet. */
+/**
+ * Chooses the host that lists the snapshots in `backup.repository`. Returns undefined if the plan
+ * doesn't need that list, or if no host is able to read it yet.
+ */
 export function hostToListOffsite({
   intent,
   application,
   members,
   volumes,
 }: Pick<Site, 'intent' | 'application' | 'members' | 'volumes'>): string | undefined {
-  // A restore has no credentials to send, so the host must have its own.
+  // A restore doesn't send credentials, so choose a host that already has them.
   if (intent.kind === 'restore')
     return members.find(
       ({ label, agent }) =>
@@ -140,7 +148,10 @@ function* announce(
     }
 }
 
-/** A backup host can read the data and gets its services' secrets, so reordering `hosts` must not change it unasked. */
+/**
+ * Asks for confirmation before a host's backup host changes. A backup host can read the data and
+ * receives the secrets of its services, so reordering `hosts` must not change it silently.
+ */
 function* checkBackupHost(
   site: Pick<Site, 'intent' | 'application' | 'history'>,
   { label, agent }: Member,

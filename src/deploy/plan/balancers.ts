@@ -1,13 +1,22 @@
-/** Decides which hosts of an application are load balancers, and whose reports count. Pure. */
+/**
+ * Decides which of an application's hosts are load balancers, and whether to trust a host that claims
+ * to be one. This file does no I/O.
+ */
 import { type ApplicationSpec, labelOf } from '../../application/index.ts'
 import { type HostFacts, ipsOf, type Member, membersOf } from './facts.ts'
 import type { History } from './history.ts'
 import type { Findings } from './steps.ts'
 
-/** With two, one can fail. More would only spread the TLS keys. */
+/**
+ * The default number of load balancers. Two are enough to survive the failure of one, and more would
+ * only put the TLS keys on more hosts.
+ */
 const BALANCERS_DEFAULT = 2
 
-/** Returns the destinations of the hosts that `muster.yaml` wants as load balancers: `balancers`, or else the first two. */
+/**
+ * Returns the SSH destinations of the hosts that should be load balancers: the `balancers` setting of
+ * `muster.yaml`, or by default the first two hosts.
+ */
 export function balancersOf({
   balancers,
   hosts,
@@ -15,7 +24,10 @@ export function balancersOf({
   return balancers ?? hosts.slice(0, BALANCERS_DEFAULT).map(({ destination }) => destination)
 }
 
-/** Returns the destinations of the hosts that the last release wanted as load balancers. Undefined if no load balancer has one. */
+/**
+ * Returns the SSH destinations of the hosts that were load balancers in the last release. Returns
+ * undefined if no load balancer has a record of that release.
+ */
 export function findFormerBalancers(
   history: History,
   members: readonly Member[],
@@ -31,8 +43,9 @@ export function findFormerBalancers(
 }
 
 /**
- * Checks the hosts that say that they are load balancers. Any host can say that, and would then get secrets. So
- * `muster.yaml` must name it, or a named host must vouch for it.
+ * Yields a finding for each host that claims to be a load balancer without proof. Any host could make
+ * that claim in order to receive secrets. A load balancer must therefore either be designated by
+ * `muster.yaml`, or be vouched for by a host that is.
  */
 export function* checkBalancerClaims(
   found: readonly HostFacts[],
@@ -45,7 +58,10 @@ export function* checkBalancerClaims(
       yield { code: 'false-balancer', host: claimant.label }
 }
 
-/** True if a host has the same balancer key as another, or has a release in which that one is a load balancer. */
+/**
+ * Returns true if a host confirms that `claimant` is a load balancer. It does so if both have the same
+ * balancer key, or if it has a release that lists `claimant` as a load balancer.
+ */
 export function vouchesFor(
   { label, agent }: Pick<Member, 'label' | 'agent'>,
   claimant: Pick<Member, 'label' | 'agent'>,
@@ -54,12 +70,15 @@ export function vouchesFor(
   return (
     label === claimant.label ||
     (balancerKey !== undefined && agent.balancerKey === balancerKey) ||
-    // A host can claim any address, but no label.
+    // Look the claimant up by label, because a host can lie about its address but not about its label.
     agent.applications.some(({ hosts, balancers }) => balancers.includes(hosts[claimant.label] ?? ''))
   )
 }
 
-/** Returns the value of `balancers` that a new `muster.yaml` needs to keep the load balancers of a running cluster, if it needs one. */
+/**
+ * Returns the `balancers` setting that a new `muster.yaml` needs in order to keep a running cluster's
+ * load balancers. Returns undefined if the default is sufficient.
+ */
 export function findBalancersToKeep(
   hosts: ApplicationSpec['hosts'],
   members: readonly Pick<Member, 'destination' | 'label' | 'agent'>[],
@@ -71,7 +90,8 @@ export function findBalancersToKeep(
     .map(({ destination }) => destination)
   const known = trusted.find(({ agent }) => agent.isBalancer)?.agent.members ?? []
   const count = known.filter(({ isBalancer, status }) => isBalancer && status === 'alive').length
-  // A new host may become the second load balancer, but no running host changes its role unasked.
+  // A new host may become the second load balancer, but a running host must not change its role unless
+  // the user asks for it.
   const changesRole = (host: string) =>
     !running.includes(host) &&
     (count >= BALANCERS_DEFAULT || members.some(({ destination }) => destination === host))
@@ -79,7 +99,7 @@ export function findBalancersToKeep(
   return isDefault || running.length === 0 ? undefined : running
 }
 
-/** Returns the members that are balancers, and that this deploy does not reach. */
+/** Returns the cluster's load balancers that are not among the hosts of this deploy. */
 export function otherBalancersOf(found: readonly HostFacts[]) {
   const agents = found.flatMap(({ muster }) => muster?.agent ?? [])
   return ((agents.find(({ isBalancer }) => isBalancer) ?? agents[0])?.members ?? []).filter(

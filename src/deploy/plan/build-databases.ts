@@ -1,4 +1,7 @@
-/** Says which databases must start for a build, because no release runs them yet (docs/decisions/0071). */
+/**
+ * Decides which databases have to be started for a build, because no release is running them yet
+ * (docs/decisions/0071).
+ */
 import { type ApplicationSpec, hasAddress, saltedHash } from '../../application/index.ts'
 import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { writable } from '../../host/volumes/index.ts'
@@ -14,7 +17,12 @@ import { keepsPath } from './written-files.ts'
 
 type Service = ApplicationSpec['services'][number]
 
-/** @param origin and `volumes` are those of the next release */
+/**
+ * Returns, for each host, the databases to start before the build and the temporary release that runs
+ * them.
+ * @param origin the origin of the next release
+ * @param volumes the volumes of the next release
+ */
 export function buildDatabasesOf(site: Site, origin: Origin, volumes: Volume[]): BuildDatabases[] {
   const { application, members, intent, facts } = site
   const name = releaseNameOf(saltedHash(facts.fresh.salt, 'build'))
@@ -53,7 +61,11 @@ export function buildDatabasesOf(site: Site, origin: Origin, volumes: Volume[]):
   })
 }
 
-/** A database waits for the switch if its volume is in use, gets other data, or needs the operator's consent. */
+/**
+ * Returns true if a service is a database that may start on this host before the build. It has to wait
+ * for the switch to the new release if its volume is in use, is about to receive other data, or needs
+ * the operator's consent.
+ */
 function mayStart(
   site: Pick<Site, 'application' | 'volumes' | 'transfers'>,
   { destination, agent }: Member,

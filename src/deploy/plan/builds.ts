@@ -1,4 +1,7 @@
-/** Makes a new release. Each part is built once for each kind of host (docs/decisions/0059). */
+/**
+ * Plans the builds for a new release. Each part of the application is built once for each kind of host
+ * (docs/decisions/0059).
+ */
 import {
   type ApplicationSpec,
   buildCommandsOf,
@@ -38,7 +41,8 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
   const { source, isClean } = intent
   const known =
     history.releases[0]?.origin.salt ?? site.members.find(({ agent }) => agent.salt)?.agent.salt
-  const salt = (isClean ? undefined : known) ?? facts.fresh.salt // a new salt gives all parts new names
+  // A new salt changes every tree's name, which forces a rebuild.
+  const salt = (isClean ? undefined : known) ?? facts.fresh.salt
   const others = site.members
     .flatMap(({ agent }) => agent.applications)
     .filter(({ name }) => name !== application.name)
@@ -84,7 +88,8 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
     ports,
     fileSalt,
   }
-  // A build may read a database, so snapshots are loaded first. That takes a release with only the databases.
+  // A build may read from a database, so snapshots are loaded before building. This needs a temporary
+  // release that contains only the databases.
   const isLoading =
     site.transfers.length > 0 && site.transfers.every(({ source: from }) => from.kind === 'snapshot')
   if (isLoading && steps.some(({ kind }) => kind === 'build')) {
@@ -118,7 +123,10 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
   return targetOf(site, releaseNameOf(name), source, origin, volumes)
 }
 
-/** A build runs before any data moves, so it gets the addresses at which the databases still are. */
+/**
+ * Returns the application with the databases' current addresses filled in. A build runs before any data
+ * is moved, so it must connect to the hosts that the databases are still on.
+ */
 function withPresentAddresses(
   site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named' | 'transfers'>,
   ports: Origin['ports'],
@@ -137,7 +145,10 @@ function withPresentAddresses(
   return { ...addressed, services: placed }
 }
 
-/** A renamed database keeps its port, so that the running release still reaches it. */
+/**
+ * Returns the host ports of the running release, by service. A renamed database inherits the port of
+ * its old name, so that the running release can still reach it.
+ */
 function runningPortsOf(
   { application, history, volumes: known }: Pick<Site, 'application' | 'history' | 'volumes'>,
   volumes: readonly Volume[],
@@ -153,12 +164,12 @@ function runningPortsOf(
   return ports
 }
 
-/** Stands for the digest of a tree until it is built. */
+/** A placeholder for the digest of a tree that hasn't been built yet. */
 const UNBUILT = '0'.repeat(32)
 
 type AddressedSite = Site & { readonly unaddressed: ApplicationSpec }
 
-/** A tree, and the step that makes it if no host has it. */
+/** The name of a tree, and the step that builds it if no host has the tree yet. */
 interface PlannedTree {
   readonly tree: string
   readonly step?: Step
@@ -184,14 +195,18 @@ function planTree(site: AddressedSite, intent: DeployIntent, need: Need, salt: s
   const only = part === 'site' ? sitePathsOf(site.application) : undefined
   if (only === undefined || processPartOf(site.application, builder.destination) === 'site')
     return planCommands(site, intent, builder, salt, only)
-  // A second build could give other names to the files.
+  // Take the static site from the application's build, because a second build could produce different
+  // file names.
   const { tree: code } = planCommands(site, intent, builder, salt)
   const prefix = prefixOf(part, salt, [code, only])
   const input = { code, commands: [], only, prefix, salt, isClean }
   return unlessKnown(site, [builder], prefix, { kind: 'take-site', host: builder.label, input })
 }
 
-/** @param only the paths of the result that are kept. Default: all */
+/**
+ * Plans the tree that results from running the build commands on `builder`.
+ * @param only the paths to keep from the build's output. By default, everything is kept.
+ */
 function planCommands(
   site: AddressedSite,
   { source, isClean }: DeployIntent,
@@ -205,15 +220,17 @@ function planCommands(
     ...buildCommandsOf(spec, builder.agent.stateDir),
   ]
   const commands = commandsOf(application)
-  // A command can put its variables into what it builds. A Dockerfile gets none. The addresses of other services
-  // don't count, because a build that needs its database can't run while that database is on its way to a new host.
+  // The recipe includes the commands' environment variables, because a command can embed them in its
+  // output. (A Dockerfile gets no environment variables.) The addresses of other services are left out,
+  // because a build that needs its database can't run while that database is moving to a new host.
   const recipe = [
     source.digest,
     [application.packages, commandsOf(site.unaddressed)],
     only ?? kindOf(application, 'app', builder),
   ]
   const prefix = prefixOf(only ? 'site' : 'app', salt, recipe)
-  // The commit is not in the tree's name, because another commit with the same code needs no build.
+  // The commit is not part of the tree's name, so that another commit with the same code doesn't cause
+  // a rebuild.
   const own = commands.map(each => ({ ...each, env: { SOURCE_COMMIT: source.commit, ...each.env } }))
   const build = { code: `code.${source.digest}`, commands: own, only, prefix, salt, isClean }
   return unlessKnown(site, [builder], prefix, {
@@ -234,13 +251,17 @@ function unlessKnown(
   prefix: string,
   step: Step,
 ): PlannedTree {
-  // A balancer may have missed the deploy. The host that would build decides the result anyway.
+  // Also accept the trees that `hosts` report, because the load balancers may have missed the deploy
+  // that built them. This is safe because a host that builds a tree controls its contents anyway.
   const vouched = site.history.trees(hosts).filter(name => hasTree(site, name))
   const tree = [...vouched, ...site.facts.built].find(name => name.startsWith(prefix))
   return tree === undefined ? { tree: `${prefix}.${UNBUILT}`, step } : { tree }
 }
 
-/** Chooses the host that builds the static sites: one that needs the whole build anyway, if there is any. Undefined if nothing is built. */
+/**
+ * Chooses the host that builds the static sites, preferring a host that needs the complete build
+ * anyway. Returns undefined if no service has a build command.
+ */
 export function siteBuilderOf<Host extends HostFacts>(
   site: Pick<Site, 'intent' | 'application' | 'named'>,
   hosts: readonly Host[],
@@ -256,7 +277,10 @@ export function siteBuilderOf<Host extends HostFacts>(
   return builderFor(site, among('app')) ?? builderFor(site, among('site')) ?? builderFor(site, allowed)
 }
 
-/** If no host that needs a part may build it, another host of the same kind does. */
+/**
+ * Chooses the host that builds a part. If none of the hosts that need the part is allowed to build,
+ * another host of the same kind is used.
+ */
 function chooseBuilder(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'named'>,
   { part, kind, hosts }: Need,
@@ -267,7 +291,11 @@ function chooseBuilder(
   return other && kindOf(site.application, part, other) === kind ? other : own
 }
 
-/** Chooses the host that builds. A build can starve a database, and its host should have its secrets anyway. */
+/**
+ * Chooses the most suitable of `hosts` to run a build. It prefers a host that runs the services being
+ * built, since that host has their secrets anyway. It avoids hosts with a database, because a build can
+ * starve the database of resources.
+ */
 function builderFor<Host extends HostFacts>(
   site: Pick<Site, 'intent' | 'application' | 'named'>,
   hosts: readonly Host[],

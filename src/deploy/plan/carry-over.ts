@@ -1,25 +1,34 @@
-/** Works out the exports and the import that carry data across a rename, or from a process into a container. */
+/**
+ * Works out the export and import commands that preserve data when something is renamed, or when a
+ * service changes from a process to a container.
+ */
 import { DATA_DIR } from '../../host/volumes/index.ts'
 import type { VolumeUse } from '../../replicas/applications/index.ts'
 
-/** The arguments of the commands. */
+/** The arguments for the commands that carry data over to the new volumes. */
 export interface CarryOver {
   /** The former name of the application, if it is still running under it. */
   readonly formerName: string | undefined
   readonly mustRemove: boolean
-  /** Each is a volume and a directory. */
+  /** Pairs of a volume and the directory to export it to. */
   readonly exports: readonly (readonly [string, string])[]
   readonly imports: readonly (readonly [string, string])[]
-  /** The tokens that leave the old volumes behind. */
+  /** The `--accept` tokens that allow the deploy to leave the old volumes behind. */
   readonly tokens: readonly string[]
 }
 
-/** A volume that the next release leaves behind. `label` is its name for the export, with its application if that is another one. */
+/**
+ * A volume that the next release no longer uses. `label` is the name to use in the export command,
+ * which includes the application if the volume belongs to a different one.
+ */
 export type LeftVolume = VolumeUse & { readonly label: string }
 
 /**
- * Pairs old volumes with new ones: by name, then by path, and last if only one of each is left.
- * @param directory where the exports go. It is outside the repository, so that nobody commits them
+ * Pairs old volumes with new ones, and returns the exports and imports that copy the data. Volumes
+ * match by name or by path. If there is only one old and one new volume, they always match.
+ * @param directory where the exports are written. It is outside the repository, so that they aren't
+ *   committed by accident.
+ * @param left the volumes that the next release no longer uses
  * @param fresh the volumes of the next release that have no data yet
  */
 export function pairVolumes(
@@ -50,8 +59,10 @@ export function pairVolumes(
 }
 
 /**
- * Returns undefined if two volumes have no path in common. If one of them is `DATA_DIR`, the result is the directory in
- * it that the other one stands for, such as `db` for a mount at `/app/db`. Otherwise it is empty.
+ * Compares the paths at which two volumes are used.
+ * @returns undefined if they have no path in common. If exactly one of them is `DATA_DIR`, the
+ *   subdirectory of `DATA_DIR` that corresponds to the other volume, such as `db` for a mount at
+ *   `/app/db`. Otherwise, an empty string.
  */
 function subpathOf(a: VolumeUse, b: VolumeUse): string | undefined {
   const pathsOf = ({ users }: VolumeUse) => users.flatMap(({ paths }) => paths)

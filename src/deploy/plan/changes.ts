@@ -1,4 +1,7 @@
-/** Says what a deploy would change. It names variables, and never shows a value. */
+/**
+ * Lists what a deploy would change. Environment variables are reported by name only, never with their
+ * values.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import { textsIn } from '../../application/index.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
@@ -8,7 +11,10 @@ import { isProcessTree, type Release } from '../../replicas/applications/schema.
 
 type Services = Release['settings']['services']
 
-/** A service or a section that differs. `restarted`: only another process in its writable layer has changed. */
+/**
+ * A service or configuration section that differs between two releases. `restarted` means that the
+ * service itself is unchanged, but another process in the same writable layer changed.
+ */
 export interface Change {
   readonly name: string
   readonly how: 'new' | 'removed' | 'changed' | 'restarted'
@@ -40,7 +46,10 @@ export function changesOf(before: Release | undefined, after: Release): Change[]
   return [...ofServices, ...ofSections]
 }
 
-/** Returns the variables and the `secrets` that differ in the services that both releases have. */
+/**
+ * Returns the names of the environment variables and `secrets` that changed, for the services that
+ * exist in both releases.
+ */
 export function changedVariables(before: Release, after: Release): string[] {
   const old = before.settings.services
   return Object.entries(after.settings.services).flatMap(([name, service]) =>
@@ -57,12 +66,18 @@ function secretsIn({ origin }: Release, fullName: string) {
   return origin?.services.find(({ name }) => name === shortNameOf(fullName))?.written.secrets
 }
 
-/** The commit changes with the code, so it is left out. */
+/**
+ * Returns the names of the environment variables that differ. `SOURCE_COMMIT` is ignored, because it
+ * changes whenever the code does.
+ */
 function variablesBetween(a: Services[string] | undefined, b: Services[string]): string[] {
   return differingKeys(a?.env, b.env).filter(name => name !== 'SOURCE_COMMIT')
 }
 
-/** Returns the settings that keep visitors out, if they differ in a pool that `after` has. */
+/**
+ * Returns the access restrictions (`basic_auth` and `ip_allow_list`) that were changed or removed in
+ * the pools that `after` still has.
+ */
 export function changedAccess(
   before: Release,
   after: Release,
@@ -87,7 +102,10 @@ function filesOf({ trees = [], settings }: Release, name: string): unknown[] {
   ]
 }
 
-/** Removes the names of trees and the tags of built images. They count once, as "the build". */
+/**
+ * Returns a release's settings without tree names and the tags of built images. A change to those is
+ * reported once, as a rebuild, rather than in every setting that mentions them.
+ */
 function neutral({ trees = [], settings }: Release): Release['settings'] {
   const strip = (value: unknown): unknown => {
     if (typeof value === 'string')

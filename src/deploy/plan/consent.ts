@@ -1,6 +1,7 @@
 /**
- * The one kind of consent. A refusal that the operator can lift has a `token`, or `choices` that each have one. A
- * terminal asks about them, and a script passes them with `--accept` (docs/decisions/0080).
+ * The single mechanism by which the operator consents to a risky action. A refusal that can be
+ * overridden has a `token`, or `choices` that each have a token. In a terminal, Muster asks for
+ * confirmation. A script passes the token with `--accept` (docs/decisions/0080).
  */
 import { saltedHash } from '../../application/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
@@ -10,8 +11,9 @@ export type Consents = Pick<Site, 'intent' | 'history'>
 type Subject = Pick<Volume, 'name' | 'host' | 'generation'>
 
 /**
- * Returns the token for an action on a subject. It covers the number of the last complete deploy, so it stays valid when
- * a command is interrupted and repeated, but a token that is left in a script can't accept anything later.
+ * Returns the token that accepts an action on a subject. The hash includes the number of the last
+ * completed deploy. The token therefore stays valid if a command is interrupted and repeated, but a
+ * token left in a script can't accept anything in a later deploy.
  */
 export function tokenFor({ intent, history }: Consents, action: string, ...subject: unknown[]): string {
   const lastDeploy = history.releases[0]?.deploy.number ?? 0
@@ -22,7 +24,10 @@ export function isAccepted({ intent }: Pick<Site, 'intent'>, token: string | und
   return token !== undefined && intent.accepted.includes(token)
 }
 
-/** Returns the fields that all consents about a volume have. @param details what else the token must cover */
+/**
+ * Returns the fields that every consent request about a volume has, including its token.
+ * @param details additional values to include in the token's hash
+ */
 export function aboutVolume<Code extends string>(
   site: Consents,
   code: Code,

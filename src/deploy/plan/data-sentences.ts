@@ -1,4 +1,7 @@
-/** The words of a plan about data. `sentences.ts` has the rules for these rows. */
+/**
+ * The messages for a plan's refusals and notes about data. See `sentences.ts` for the conventions that
+ * these tables follow.
+ */
 import { posix } from 'node:path'
 import { formatBytes, printable, shell, shorten, writeDuration } from '../../base/tools/index.ts'
 import { joinNames } from '../../base/tools/sentences.ts'
@@ -396,13 +399,19 @@ function toList({ fileOption }: Pick<Wording, 'fileOption'>): string {
   return `To list the snapshots: muster backup${fileOption} --list`
 }
 
-/** Returns a line for the shell of a database's image. It has the old variables, and reads the new password. */
+/**
+ * Returns a shell command that changes a database's password, or undefined if `variable` isn't a known
+ * password variable. The command runs in the database's image. It logs in with the old password from
+ * the environment, and prompts for the new one.
+ */
 function passwordCommandOf(variable: string, service: string): string | undefined {
   const [, product, root] = /^(POSTGRES|MYSQL|MARIADB)_(ROOT_)?PASSWORD$/.exec(variable) ?? []
   if (product === undefined) return undefined
   if (product === 'POSTGRES')
     return `PGPASSWORD=$${variable} psql -h ${service} -U "\${POSTGRES_USER:-postgres}" -d postgres -c "\\password"`
-  // `mysqladmin` needs more rights than an ordinary user has. Only MariaDB reads `/*M! */`, and the images make two roots.
+  // Use SQL, because `mysqladmin` needs privileges that an ordinary user lacks. Only MariaDB executes
+  // the `M!` comments, so the same statement works in MySQL too. The images create two root accounts,
+  // so both are changed.
   const read = String.raw`printf "New password: "; p=$(head -n 1 | sed "s/[\\\"]/\\\\&/g")`
   const sql = ['', ...(root ? [' FOR root@localhost'] : [])].map(
     account => String.raw`SET PASSWORD${account} = /*M! PASSWORD( */ \"$p\" /*M! ) */`,
@@ -410,7 +419,7 @@ function passwordCommandOf(variable: string, service: string): string | undefine
   return `${read}; MYSQL_PWD=$${variable} $(command -v mariadb || echo mysql) -h ${service} -u ${root ? 'root' : `"$${product}_USER"`} -e "${sql.join('; ')}"`
 }
 
-/** Returns a few words for one of the alternatives of a refusal. */
+/** Returns a short description of one of the choices that a refusal offers. */
 export function choiceText(
   choice: { snapshot: ListedSnapshot } | { replica: string } | { on: string },
 ): string {
@@ -449,7 +458,10 @@ function writtenText({ replica, paths }: Written): string {
   return `${writerText(replica)} has written ${joinNames([...names, ...(paths.length > 8 ? ['more'] : [])])}`
 }
 
-/** Returns a text such as `store (notes.db…)`. A newline in a name can't start a line of its own. */
+/**
+ * Formats a path that the application wrote, for example `store (notes.db…)`. The result is sanitized,
+ * so that a newline in a file name can't start a new line of output.
+ */
 export function writtenPathText({ path, example, kind }: WrittenPath): string {
   return printable(
     shorten(kind === 'file' ? path : `${path} (${example.slice(path.length + 1)}…)`, 300),

@@ -1,4 +1,7 @@
-/** Finds volumes whose copies have both taken writes, because each deploy left the other host out. Only a person can choose. */
+/**
+ * Finds volumes with two copies that have both been written to, because each was deployed while the
+ * other's host was skipped. Only the operator can decide which copy to keep.
+ */
 import { groupBy } from '../../base/tools/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
 import { aboutVolume, type Consents, isAccepted } from './consent.ts'
@@ -7,7 +10,10 @@ import type { KnownVolume } from './known-volumes.ts'
 import { offsiteHostsOf } from './secrets.ts'
 import type { Findings } from './steps.ts'
 
-/** Returns the copies of each volume that has diverged. The first is the one that the latest deploy used. */
+/**
+ * Returns the copies of each volume that has diverged. In each list, the copy that the latest deploy
+ * used comes first.
+ */
 export function findDiverged(
   members: readonly Member[],
   volumes: readonly KnownVolume[],
@@ -18,7 +24,8 @@ export function findDiverged(
     const isIt = ({ name, ip, generation }: Volume) =>
       name === copy.name && ip === copy.ip && generation >= copy.generation
     const own = holder?.agent.volumes.volumes.find(isIt)
-    // A host whose Docker is down can't describe its copy, and that copy must still stop the deploy.
+    // `hasFiles` defaults to true, because a host can't inspect its copy while Docker is down, and that
+    // copy must still block the deploy.
     const { hasFiles = true, isLost } = holder?.agent.found[copy.name] ?? {}
     if (own === undefined || !hasFiles || isLost) return false
     if (copy.generation > current.generation) return true
@@ -26,7 +33,8 @@ export function findDiverged(
       own.deploy === holder?.agent.volumes.deploy || copy.generation === current.generation
     const others = members.filter(member => member !== holder && member.agent.volumes.deploy === newest)
     const balancers = others.filter(({ agent }) => agent.isBalancer)
-    // The hosts of the latest deploy must have known of the last deploy that used this copy.
+    // The copy has diverged unless the hosts of the latest deploy knew about the last deploy that used
+    // it.
     const wasKnown = (balancers.length > 0 ? balancers : others).some(({ agent }) =>
       agent.volumes.volumes.some(entry => isIt(entry) && entry.deploy >= own.deploy),
     )
@@ -37,7 +45,8 @@ export function findDiverged(
       .flatMap(({ agent }) => agent.volumes.volumes)
       .some(({ name, ip, deploy }) => name === copy.name && ip === copy.ip && deploy === newest)
   return [...groupBy(volumes, ({ name }) => name).values()].flatMap(same => {
-    // If the latest deploy reached no load balancer, the copy that the load balancers know counts as current, too.
+    // Several copies can be marked as current: if the latest deploy reached no load balancer, the load
+    // balancers still consider an older copy current.
     const currents = same.filter(({ isCurrent }) => isCurrent)
     const [current, ...moreCurrent] = currents.length > 1 ? currents.filter(isInLatest) : currents
     if (current === undefined || moreCurrent.length > 0) return []
@@ -46,13 +55,18 @@ export function findDiverged(
   })
 }
 
-/** Returns the volumes with the operator's choice as the current copy. @returns undefined while a choice is missing */
+/**
+ * Asks the operator to choose between the copies of each diverged volume.
+ * @returns all volumes, with the chosen copies marked as current, or undefined if a choice is still
+ *   missing
+ */
 export function* chooseCopies(
   site: Consents & { readonly members: readonly Member[]; readonly volumes: readonly KnownVolume[] },
   lastWrites: Facts['lastWrites'],
 ): Findings<KnownVolume[] | undefined> {
   let volumes: KnownVolume[] | undefined = [...site.volumes]
-  // A host that muster.yaml gives no data must not get a database's secrets by claiming a copy.
+  // Only newly trust the hosts on which `muster.yaml` places data or backups. Otherwise any host could
+  // obtain a database's secrets by claiming to have a copy.
   const entitled = offsiteHostsOf(site.intent.application)
   for (const copies of findDiverged(site.members, site.volumes)) {
     const choices = copies.map(copy => ({

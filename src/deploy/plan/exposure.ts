@@ -1,4 +1,7 @@
-/** The notes about files and pages that visitors get, or do not get, against the operator's expectation. */
+/**
+ * Produces notes about files and pages that the operator might not expect to be public, or might
+ * wrongly expect to be served.
+ */
 import { posix } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { type ApplicationSpec, closedFoldersOf, poolOf } from '../../application/index.ts'
@@ -18,7 +21,11 @@ export function* checkServedFiles({ services }: ApplicationSpec): Findings {
   }
 }
 
-/** Only the application knows all URLs that lead to one of its pages. */
+/**
+ * Warns if a service has access restrictions or a rate limit, while another service serves the same
+ * code without them. Only the application knows all the URLs of a page, so the page may be reachable
+ * through the other service.
+ */
 export function* checkProtectedCode({ services, sections }: ApplicationSpec): Findings {
   const servers = services.flatMap(service => {
     const pool = poolOf(service)

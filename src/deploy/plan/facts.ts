@@ -1,13 +1,21 @@
-/** The input of the planner: what the user wants, and what `drivers/observe.ts` has seen. All of it is plain data. */
+/**
+ * The planner's input: what the user asked for (`Intent`), and what `drivers/observe.ts` observed on
+ * the hosts (`Facts`). All of it is plain data.
+ */
 import type { ApplicationSpec, Declaration, HostSpec, UnsetVariable } from '../../application/index.ts'
 import { isLoopback, isPrivate } from '../../base/tools/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
 import type { Snapshot } from '../../replicas/backups/schema.ts'
 import type { Agent, Survey, System } from '../protocol/survey.ts'
 
-/** Hosts are named by their labels, which are their destinations without the user. */
+/**
+ * What the user asked the command to do. Hosts are identified by their label, which is the SSH
+ * destination without the user name.
+ */
 export type Intent = {
-  /** For a deploy, it has its secrets and its runtimes. */
+  /**
+   * The application from `muster.yaml`. For a deploy, its secrets and runtimes are already filled in.
+   */
   readonly application: ApplicationSpec
   readonly user: string
   readonly skipped: readonly string[]
@@ -19,19 +27,33 @@ export type Intent = {
       readonly kind: 'deploy'
       readonly source: Source
       readonly unset: readonly UnsetVariable[]
-      /** True uses no earlier build and no cache, and stops the application before its next release starts. */
+      /**
+       * If true, the deploy reuses no earlier build or cache, and stops the application before starting
+       * the new release.
+       */
       readonly isClean: boolean
-      /** True if this command has written the file. Its name is then only that of the folder. */
+      /**
+       * True if this command generated `muster.yaml`. In that case, the application's name was simply
+       * taken from its directory.
+       */
       readonly isFirst: boolean
-      /** For `muster volumes import`: the path on the operator's machine, by volume. */
+      /**
+       * For `muster volumes import`: maps each volume to the path on the user's machine to import from.
+       */
       readonly imports?: Readonly<Record<string, string>> | undefined
     }
   | ({ readonly kind: 'restore' } & Restore)
-  /** `to` is the beginning of an earlier release's id or commit. Default: the release before the active one. */
+  /**
+   * `to` is a prefix of an earlier release's ID or commit. It defaults to the release before the active
+   * one.
+   */
   | {
       readonly kind: 'rollback'
       readonly to: string | undefined
-      /** True if it starts the release again that a failed command has stopped. Written files are then set aside unasked. */
+      /**
+       * True if this rollback restarts the release that a failed command stopped. Files written outside
+       * the volumes are then set aside without asking.
+       */
       readonly isRecovery?: boolean
     }
   | { readonly kind: 'remove' }
@@ -40,27 +62,30 @@ export type DeployIntent = Extract<Intent, { kind: 'deploy' }>
 
 /** The options of `muster restore`. */
 export interface Restore {
-  /** If this and `snapshots` are empty, all volumes are restored. */
+  /** The volumes to restore. If both this list and `snapshots` are empty, all volumes are restored. */
   readonly volumes: readonly string[]
-  /** The beginnings of the IDs of snapshots. */
+  /** Prefixes of the IDs of the snapshots to restore. */
   readonly snapshots: readonly string[]
-  /** The silent host whose volumes come back. It is skipped, too. */
+  /** The unreachable host whose volumes are to be restored. This host is also skipped. */
   readonly from?: string | undefined
   readonly timeMs?: number | undefined
 }
 
 /** The code that a deploy sends. */
 export interface Source {
-  /** Such as `3f9c2a7`, or `3f9c2a7-dirty` with uncommitted changes. */
+  /** The commit hash, such as `3f9c2a7`, or `3f9c2a7-dirty` if there are uncommitted changes. */
   readonly commit: string
   /** The first line of the commit's message. */
   readonly subject: string
   readonly digest: string
-  /** The digests of the secret files, and of the other parts that have only some files of the repository. */
+  /**
+   * The digests of the secret files, and of other parts that consist of only some of the repository's
+   * files, keyed by part.
+   */
   readonly secretDigests: Readonly<Record<string, string>>
-  /** The paths of all its files. */
+  /** The paths of all files that are sent. */
   readonly files: readonly string[]
-  /** The changed files that are not sent. */
+  /** The files with uncommitted changes that the deploy doesn't send. */
   readonly uncommitted: readonly string[]
   readonly lfsPointers: readonly string[]
   readonly hooks: readonly {
@@ -69,36 +94,47 @@ export interface Source {
     isExecutable: boolean
     readsAction: boolean
   }[]
-  /** The versions of languages that it asks for. */
+  /** The language versions that the code declares it needs. */
   readonly declarations: readonly Declaration[]
 }
 
 export interface Facts {
-  /** The hosts that have answered, in the order of the file. */
+  /** The hosts that responded, in the order of `muster.yaml`. */
   readonly hosts: readonly HostFacts[]
-  /** The other hosts that are not skipped. */
+  /** The hosts that couldn't be inspected, not counting skipped hosts. */
   readonly failures: readonly { host: string; problem: string; isInvalid: boolean }[]
-  /** The Muster of this computer. */
+  /** The version of Muster on the user's machine. */
   readonly muster: { readonly version: string; readonly digest: string }
-  /** Random values, for a plan that needs a new one. */
+  /**
+   * Newly generated random values, in case the plan needs them. The planner is pure, so it can't
+   * generate them itself.
+   */
   readonly fresh: { readonly salt: string; readonly balancerKey: string; readonly backupSeed: string }
   /** The names of the trees that this command has built. */
   readonly built: readonly string[]
-  /** For `hostsToDial`: the address at which each has answered, and that of the caller. Null if it has not. */
+  /**
+   * The result of the private network test for each host in `hostsToDial`: the address at which the
+   * host was reached, and the address that the connection came from. Null if the host wasn't reachable.
+   */
   readonly ways: Readonly<Record<string, { ip: string; from: string } | null>>
-  /** For `hostToListOffsite`. */
+  /** The snapshots in `backup.repository`, as listed by the host from `hostToListOffsite`. */
   readonly offsite?: { readonly snapshots: readonly Snapshot[]; readonly problem?: string } | undefined
-  /** In a restore: the skipped hosts that SSH reaches, and the volumes whose files each has. */
+  /**
+   * For a restore: the skipped hosts that are still reachable over SSH, each with the volumes whose
+   * files it has.
+   */
   readonly skipped?: Readonly<Record<string, readonly Volume[] | undefined>> | undefined
-  /** For copies that have diverged: the time of the last write, by `VOLUME HOST`. */
+  /** The time of the last write to each copy of a diverged volume, keyed by `VOLUME HOST`. */
   readonly lastWrites?: Readonly<Record<string, number | undefined>> | undefined
-  /** For `domainsToResolve`: their addresses. */
+  /** The IP addresses of each domain in `domainsToResolve`. */
   readonly dns: Readonly<Record<string, readonly string[]>>
-  /** For `neighboursToAsk`: what each host says about that application. */
+  /** For each other application in `neighboursToAsk`, what each host reports about it. */
   readonly neighbours: Readonly<Record<string, Readonly<Record<string, Agent | undefined>>>>
   /**
-   * What git says about the commit that runs. `included`: the source has it. `newer`: it comes after the source.
-   * `cut-off`: it is unknown, but this clone is shallow.
+   * How the running commit relates to the code being deployed, according to git.
+   * - `included`: the new code contains the running commit.
+   * - `newer`: the running commit is ahead of the new code.
+   * - `cut-off`: the running commit wasn't found, but the clone is shallow.
    */
   readonly runningCommit: 'included' | 'newer' | 'diverged' | 'unknown' | 'cut-off'
 }
@@ -106,13 +142,19 @@ export interface Facts {
 export interface HostFacts extends HostSpec {
   readonly label: string
   readonly system: System
-  /** Undefined if Muster is not installed, or if that build does not speak this protocol. */
+  /**
+   * What Muster on the host reports. Undefined if Muster is not installed, or if the installed version
+   * doesn't speak this protocol.
+   */
   readonly muster: Survey | undefined
-  /** Its addresses for visitors and for the tunnel: at most one of each IP version. */
+  /**
+   * The addresses at which clients and the tunnel reach the host: at most one IPv4 and one IPv6
+   * address.
+   */
   readonly publicIps: readonly string[]
 }
 
-/** A host whose agent runs. */
+/** A host on which the agent is running. */
 export interface Member extends HostFacts {
   readonly agent: Agent
 }

@@ -6,7 +6,7 @@ import type { Findings } from './steps.ts'
 
 const IPS: Record<string, string> = { lb: '10.0.0.1', web: '10.0.0.2', db: '10.0.0.3', db2: '10.0.0.3' }
 
-/** Returns an application whose service `store` has a secret, and runs on the last host. */
+/** Returns an application whose `store` service has a secret and runs on the last of `hosts`. */
 function applicationOn(...hosts: string[]) {
   const store = { command: 'x', hosts: hosts.at(-1), env: { KEY: 'secret' } }
   const text = JSON.stringify({ name: 'shop', hosts, services: { store } })
@@ -15,7 +15,11 @@ function applicationOn(...hosts: string[]) {
 
 const SHOP = applicationOn('lb', 'web', 'db')
 
-/** @param numbers those of its deploys, newest first. Each digit is also the name of the release */
+/**
+ * Returns a host with a history of completed deploys.
+ * @param numbers the deploy numbers, newest first. Each number is a single digit, which is repeated to
+ *   form the release ID.
+ */
 function hostWith(
   label: string,
   numbers: number[],
@@ -35,7 +39,10 @@ function hostWith(
   return { label, agent: { ...place, application: { complete }, releases } } as unknown as Member
 }
 
-/** Returns the result of a rule. @throws the code of its first refusal */
+/**
+ * Returns the result of a planning rule.
+ * @throws if the rule refuses, with the code of the first refusal in the message
+ */
 function resultOf<T>(findings: Findings<T | undefined>): T {
   const { done, value } = findings.next()
   if (!done || value === undefined) throw new Error(JSON.stringify(value))
@@ -59,7 +66,7 @@ test('a rollback gives a balancer no release that only plain hosts got, because 
   expect(() => sourceAmong(promoted, db)).toThrow('release-lacks-routes')
   expect(() => sourceAmong(hostWith('lb', [3]), db)).toThrow('release-lacks-routes')
   expect(sourceAmong(promoted, lb, db)).toBe(lb)
-  expect(sourceAmong(db)).toBe(db) // the balancer is skipped
+  expect(sourceAmong(db)).toBe(db) // The load balancer is skipped.
 })
 
 test('a host cannot move a service, and so its secrets, to itself', () => {

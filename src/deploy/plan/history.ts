@@ -1,4 +1,4 @@
-/** Reads the hosts' earlier releases, and chooses the target of a rollback. */
+/** Reads the release history from the hosts, and chooses the target of a rollback. */
 import {
   type ApplicationSpec,
   labelOf,
@@ -17,32 +17,40 @@ import type { Member } from './facts.ts'
 import type { ReleaseRef } from './sentences.ts'
 import type { Findings } from './steps.ts'
 
-/** A complete release, as one host has it. */
+/** One host's record of a release whose deploy was completed. */
 export interface PastRelease {
   readonly name: string
   readonly deploy: ApplicationReport['complete'][number]
   readonly origin: Origin
-  /** The addresses of its hosts, by the names that they had in the file. */
+  /**
+   * The IP addresses of the release's hosts, keyed by the labels that they had in `muster.yaml` at the
+   * time.
+   */
   readonly ips: Readonly<Record<string, string>>
-  /** The addresses of the hosts that it has named as balancers. */
+  /** The IP addresses of the hosts that the release designated as load balancers. */
   readonly balancers: string[]
   readonly volumes: Volume[]
   readonly host: Member
   readonly isTrusted: boolean
-  /** False if the host was no balancer when it got the release. */
+  /** False if the host wasn't a load balancer when it received the release. */
   readonly hasRoutes: boolean
 }
 
 /**
- * Any host could invent a release, and so run its own code on the others. So only the word of a balancer
- * counts, and what the other hosts give must have the hash that it names. `checkBalancerClaims` has checked the balancers.
+ * The application's earlier releases. A compromised host could invent a release in order to run its own
+ * code on the other hosts. Therefore only the load balancers' records are trusted, and data from any
+ * other host must match a hash in those records. `checkBalancerClaims` has already verified the load
+ * balancers.
  */
 export class History {
   readonly #members: readonly Member[]
   readonly #application: ApplicationSpec
-  /** The trusted entries come first, and among them the newest. */
+  /**
+   * Every host's record of every release. Trusted records come first, and each group is sorted newest
+   * first.
+   */
   readonly #all: readonly PastRelease[]
-  /** The name of the release that runs. Undefined if none does. */
+  /** The name of the running release, or undefined if there is none. */
   readonly #running: string | undefined
 
   constructor(members: readonly Member[], application: ApplicationSpec) {
@@ -74,7 +82,7 @@ export class History {
       .sort((a, b) => Number(b.isTrusted) - Number(a.isTrusted))
   }
 
-  /** Lists each release once. */
+  /** The known releases without duplicates: trusted ones first, and then newest first. */
   get releases(): PastRelease[] {
     return this.#all.filter(
       (past, index) => this.#all.findIndex(({ name }) => name === past.name) === index,
@@ -85,14 +93,17 @@ export class History {
     return this.releases.find(({ name }) => name === this.#running)
   }
 
-  /** Lists the releases that a later deploy has replaced. */
+  /** The releases that were replaced by a later deploy, rather than rolled back. */
   get replaced(): PastRelease[] {
     return this.releases.filter(
       ({ name, isTrusted }) => isTrusted && name !== this.#running && !this.#isLeft(name),
     )
   }
 
-  /** Returns the trees of the complete releases that a trusted host names, or each of these hosts. */
+  /**
+   * Returns the trees of completed releases that are reported either by a trusted host or by every one
+   * of `hosts`.
+   */
   trees(hosts: readonly Member[] = []): string[] {
     const treesOf = (all: readonly PastRelease[]) =>
       all.flatMap(({ origin }) => Object.values(origin.trees))
@@ -104,8 +115,9 @@ export class History {
   }
 
   /**
-   * Finds the target of a rollback.
-   * @param wanted the beginning of its name or its commit. Default: the newest that no rollback has left
+   * Finds the release to roll back to.
+   * @param wanted a prefix of the release's name or commit. The default is the newest release that
+   *   isn't running and wasn't rolled back.
    */
   *target(wanted: string | undefined): Findings<PastRelease | undefined> {
     const { releases, running } = this
@@ -127,7 +139,7 @@ export class History {
       return void (yield { code: 'release-lacks-routes', ...refOf(found) })
     if (wanted === found.name) return found
     if (!found.isTrusted) yield { code: 'release-unconfirmed', host: found.host.label, ...refOf(found) }
-    // Only a clean start changes the salt.
+    // The salt only changes in a clean deploy, so an older release with a different salt predates one.
     if (
       running &&
       running.origin.salt !== found.origin.salt &&
@@ -138,8 +150,10 @@ export class History {
   }
 
   /**
-   * Returns a release's origin with the settings of its services, placed where they run today. Undefined if one is lost.
-   * @param standbys maps each lost host to the one that gets the services that ran only there
+   * Returns a past release's origin, with its services' settings filled in and each service placed on
+   * the hosts where it currently runs. Returns undefined if a service's settings are no longer
+   * available.
+   * @param standbys maps each lost host to the host that takes over the services that ran only there
    */
   *originToday(
     target: PastRelease,
@@ -155,7 +169,8 @@ export class History {
     const services: Origin['services'] = []
     for (const service of origin.services) {
       const running = today?.origin.services.find(({ name }) => name === service.name)
-      // Data that today's release does not use is still where it was.
+      // Use the service's current hosts, unless it had volumes that the current release no longer uses.
+      // That data is still on the old hosts.
       const follows = today && running && (running.hasVolumes || !service.hasVolumes)
       const written = this.settingsOf(target, service)
       const holders = [
@@ -178,7 +193,7 @@ export class History {
       else services.push({ ...service, hosts, hasVolumes, written: written ?? service.written })
     }
     if (services.length < origin.services.length) return undefined
-    // The databases stay as they are, at their ports.
+    // A rollback leaves the databases running, so their current ports take precedence.
     return {
       ...origin,
       services,
@@ -187,7 +202,10 @@ export class History {
     }
   }
 
-  /** Returns a database as it last ran, with the trees, the port and the secrets that it needs. */
+  /**
+   * Returns a database service as it last ran, with the trees, port and secrets that it needs. Returns
+   * undefined if no host has its settings.
+   */
   findDatabase(name: string) {
     const witnesses = this.#members.toSorted(
       (a, b) =>
@@ -220,7 +238,10 @@ export class History {
     return undefined
   }
 
-  /** True if a host has the whole settings of a service, with its secrets, from a release that a trusted host names. */
+  /**
+   * Returns true if a host has a service's complete settings, including its secrets, from a release
+   * that a trusted host confirms.
+   */
   hasSettings({ agent }: Member, name: string): boolean {
     const [{ origin } = { origin: undefined }] = this.releases
     const digests = this.releases.flatMap(past =>
@@ -236,7 +257,10 @@ export class History {
     )
   }
 
-  /** Finds a service's settings on any host. The digest proves that they are genuine. */
+  /**
+   * Searches all hosts for a service's settings. They can come from an untrusted host, because the
+   * digest proves that they are genuine.
+   */
   #findCopy(salt: string, digest: string) {
     return this.#members
       .flatMap(({ agent }) => [...agent.releases, agent.databaseRelease])
@@ -245,7 +269,10 @@ export class History {
       .find(({ written }) => saltedHash(salt, written) === digest)
   }
 
-  /** The file may call a host by another name now. */
+  /**
+   * Translates a past release's host labels to the current ones, because `muster.yaml` may now list the
+   * same host under another name.
+   */
   #labelsIn({ ips }: PastRelease, labels: readonly string[] | undefined): string[] | undefined {
     const inFile = this.#application.hosts.map(({ destination }) => labelOf(destination))
     return labels?.map(old =>
@@ -255,14 +282,18 @@ export class History {
     )
   }
 
-  /** Returns a service as it was written. Undefined if no host has its settings. */
+  /** Returns the settings that a service had in a past release, or undefined if no host has them. */
   settingsOf({ origin }: PastRelease, { digest, written }: Origin['services'][number]) {
     return saltedHash(origin.salt, written) === digest
       ? written
       : this.#findCopy(origin.salt, digest)?.written
   }
 
-  /** Each host knows only the secrets that it uses. By naming others, a plain host could test guesses against another host's masks. */
+  /**
+   * Collects a past release's secrets from all hosts, because each host only knows the secrets that it
+   * uses. An untrusted host may only contribute secrets that appear in its verified settings. Otherwise
+   * it could submit guesses, and test them by seeing what another host masks.
+   */
   secretsOf(past: PastRelease): string[] {
     const digests = past.origin.services.map(({ digest }) => digest)
     const copies = this.#all.filter(({ name }) => name === past.name)
@@ -275,7 +306,10 @@ export class History {
     })
   }
 
-  /** True if a commit ran before the running one did. That also shows its age where git can't, as in a shallow clone. */
+  /**
+   * Returns true if a commit was deployed before the running commit. This shows that the commit is
+   * older even when git can't tell, as in a shallow clone.
+   */
   hasReplaced(commit: string): boolean {
     const { running } = this
     return (
@@ -285,7 +319,11 @@ export class History {
     )
   }
 
-  /** After a rollback, the repository still has the bad code. A new secret or host must not bring it back. */
+  /**
+   * Yields a finding if a deploy would bring back code that was rolled back. The repository still
+   * contains the bad code after a rollback, so a deploy that only changes a secret or a host could
+   * restore it by accident.
+   */
   *checkCode(digest: string, commit: string): Findings {
     const { releases } = this
     const left = releases.filter(({ name }) => this.#isLeft(name))
@@ -301,7 +339,11 @@ export class History {
       yield { code: 'left-code-returns', user: good.deploy.user, ...refOf(last) }
   }
 
-  /** A host that has missed the rollback does not know of it. One that has missed a later deploy has an old entry. */
+  /**
+   * Returns true if a release was rolled back. The hosts can disagree: one that missed the rollback
+   * doesn't know about it, and one that missed a later deploy has an outdated record. So any record of
+   * the release's latest deploy counts, and older records don't.
+   */
   #isLeft(release: string): boolean {
     const deploys = this.#all.filter(({ name }) => name === release).map(({ deploy }) => deploy)
     const newest = Math.max(...deploys.map(({ number }) => number))

@@ -1,4 +1,7 @@
-/** The rules about each host: whether a deploy can trust it, and what it must install there. */
+/**
+ * The rules that apply to each host: whether a deploy can trust the host, and what has to be installed
+ * on it.
+ */
 import { type ApplicationSpec, processPartOf, runtimeOf } from '../../application/index.ts'
 import { groupBy } from '../../base/tools/index.ts'
 import { isContainer } from '../../replicas/applications/index.ts'
@@ -8,11 +11,13 @@ import { type HostFacts, labelsOf, membersOf } from './facts.ts'
 import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
 
-/** The CPUs that Muster has a Node for: Debian's name, and Node's. */
+/**
+ * The CPU architectures for which Muster has a Node.js binary. Maps Debian's name for each to Node's.
+ */
 export const CPUS: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm64' }
-/** Balancers need HAProxy 2.6. */
+/** The oldest supported version of each distribution. Load balancers need HAProxy 2.6 or later. */
 const VERSIONS_MIN: Readonly<Record<string, number>> = { debian: 12, ubuntu: 24 }
-/** The free space that an installation needs. */
+/** The free disk space that an installation needs, in MiB. */
 const FREE_MIB_MIN = 400
 
 export function* checkHosts({
@@ -36,7 +41,8 @@ export function* checkHosts({
     if (muster !== undefined && muster.agent === undefined && system.has.includes('configuration'))
       yield { code: 'agent-down', host }
   }
-  // A silent host may be the one that vouches for another.
+  // Only check the load balancers' claims if all hosts responded, because a missing host may be the one
+  // that vouches for another.
   if (facts.failures.length === 0 && !hosts.some(isUnreadable))
     yield* checkBalancerClaims(hosts, application)
   yield* checkOneCluster(hosts)
@@ -54,7 +60,10 @@ function* checkOneCluster(hosts: readonly HostFacts[]): Findings {
     if (same.length > 1) yield { code: 'same-member', hosts: labelsOf(same), node }
 }
 
-/** Replaces each Muster that cannot answer. @returns true if there is one. Nothing else can be planned then */
+/**
+ * Plans an upgrade for each host whose version of Muster doesn't speak this protocol.
+ * @returns true if there is such a host, in which case nothing else can be planned until it is upgraded
+ */
 export function* planProtocolUpgrades(site: Pick<Site, 'facts' | 'hosts'>): Findings<boolean> {
   const old = site.hosts.filter(isUnreadable)
   for (const host of old) yield* planInstall(site, host, [], true)
@@ -89,7 +98,11 @@ export function needsMuster({ facts }: Pick<Site, 'facts'>, { muster, system }: 
   return muster?.digest !== facts.muster.digest || system.muster?.isBroken === true
 }
 
-/** @param builds true if the host builds a static site. To serve one, it needs no runtime */
+/**
+ * Returns the packages that the application needs on a host and that aren't installed yet.
+ * @param builds true if the host builds a static site. A host that only serves the site needs no
+ *   language runtime.
+ */
 export function missingPackages(
   { system, destination, muster }: HostFacts,
   isBalancer: boolean,

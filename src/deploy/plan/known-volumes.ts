@@ -1,20 +1,32 @@
-/** Joins what the hosts remember of an application's volumes. */
+/** Merges the hosts' records of an application's volumes. */
 import { type ApplicationSpec, labelOf } from '../../application/index.ts'
 import { groupBy } from '../../base/tools/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
 import type { Member } from './facts.ts'
 
-/** Its `host` is the label in today's file. */
+/**
+ * A volume that at least one host has a record of. `host` is the host's label in the current
+ * `muster.yaml`.
+ */
 export interface KnownVolume extends Volume {
-  /** True if it has the newest data: the last deploy with services has used it. */
+  /**
+   * True if this copy has the newest data, because it was used by the last deploy that ran any
+   * services.
+   */
   readonly isCurrent: boolean
-  /** False if only a plain host says so. That host could want the secrets of the volume's services. */
+  /**
+   * False if no load balancer has a record of this volume. Another host could have made it up in order
+   * to get the secrets of the volume's services.
+   */
   readonly isTrusted: boolean
-  /** True for each of the copies between which the operator has just chosen. */
+  /** True for each of the diverged copies that the operator has just chosen between. */
   readonly hasDiverged?: boolean
 }
 
-/** The newest word of a balancer counts. A plain host can add a volume, but hide none. */
+/**
+ * Merges the members' volume records, giving precedence to the load balancers' newest records. Any
+ * other host can add a volume to the result, but can't hide one.
+ */
 export function knownVolumesOf(members: readonly Member[], { hosts }: ApplicationSpec): KnownVolume[] {
   const balancers = members.filter(({ agent }) => agent.isBalancer && agent.volumes.deploy > 0)
   const witnesses = balancers.length > 0 ? balancers : members
@@ -24,14 +36,15 @@ export function knownVolumesOf(members: readonly Member[], { hosts }: Applicatio
   )
   const labelFor = ({ name, host, ip }: Volume) => {
     const named = members.find(({ label }) => label === host)
-    // The name leads to another machine now, which has a copy of its own.
+    // True if the label now refers to a different machine, which has its own copy of the volume.
     const isOther = all.some(other => other.name === name && named && other.ip === named.agent.ip)
     const isSkipped = !named && hosts.some(({ destination }) => labelOf(destination) === host)
     return (
       (!isSkipped && members.find(({ agent }) => agent.ip === ip)?.label) || (isOther && ip) || host
     )
   }
-  // A host that is cut off during a swap undoes it, although the others have recorded it.
+  // If a host loses its connection while a volume's contents are being replaced, it undoes the
+  // replacement, even though the other hosts have recorded it.
   const hasUndone = (volume: Volume) => {
     const own = members.find(({ label }) => label === labelFor(volume))?.agent.volumes.volumes
     return own?.every(({ name, filledBy }) => name !== volume.name || filledBy !== volume.filledBy)

@@ -1,4 +1,7 @@
-/** Chooses where each language comes from, and compares its version with what the code declares (docs/decisions/0078). */
+/**
+ * Decides whether each language runtime comes from apt or is downloaded, and compares its version with
+ * the version that the code declares (docs/decisions/0078).
+ */
 import satisfies from 'semver/functions/satisfies.js'
 import ltr from 'semver/ranges/ltr.js'
 import subset from 'semver/ranges/subset.js'
@@ -22,7 +25,9 @@ const APT_PACKAGES = {
   go: ['golang-go'],
   java: ['default-jdk-headless'],
 }
-/** Matches the names in `packages` that give a language without `runtimes`. */
+/**
+ * Matches the entries of `packages` that install a language directly, rather than through `runtimes`.
+ */
 const BY_PACKAGES: Readonly<Partial<Record<LanguageName, RegExp>>> = {
   python: /^python3(-|$)/,
   ruby: /^ruby(-|$)/,
@@ -31,7 +36,7 @@ const BY_PACKAGES: Readonly<Partial<Record<LanguageName, RegExp>>> = {
   node: /^nodejs$/,
 }
 
-/** Lists the languages whose version in apt the plan needs. */
+/** Lists the languages for which the plan needs to know which version apt provides. */
 export function languagesToAsk(application: ApplicationSpec): string[] {
   return [
     ...Object.keys(APT_PACKAGES).filter(name => name in application.runtimes),
@@ -39,7 +44,10 @@ export function languagesToAsk(application: ApplicationSpec): string[] {
   ]
 }
 
-/** @returns the application with the packages and the downloads that its `runtimes` need */
+/**
+ * Decides how to install each language in `runtimes`.
+ * @returns the application, with the necessary packages and downloads added
+ */
 export function* planLanguages(
   site: Pick<Site, 'application' | 'hosts' | 'history'>,
   { source }: DeployIntent,
@@ -57,7 +65,8 @@ export function* planLanguages(
     const unfit = versionsInApt(site, language).find(({ found }) => !satisfies(found, range))
     packages.push(...(unfit ? [MISE] : APT_PACKAGES[language]), 'ca-certificates')
     if (unfit === undefined) continue
-    // A program keeps the security holes of its Go, and each Go 1 builds older code.
+    // Use the latest Go if the range allows it. A program inherits the vulnerabilities of the Go
+    // version that compiled it, and every Go 1.x release can build older code.
     const isNewest = language === 'go' && satisfies('1.999.0', range)
     const version = isNewest ? 'latest' : nearestLine(language, range, unfit.found)
     downloads = { ...downloads, [language]: version }
@@ -70,7 +79,10 @@ export function* planLanguages(
   return { ...application, packages: [...new Set(packages)], downloads }
 }
 
-/** Names the first contradiction of each language. */
+/**
+ * Reports, for each language, the first conflict between a version that the code declares and the
+ * version that would be installed.
+ */
 function* checkDeclarations(
   site: Pick<Site, 'application' | 'hosts'>,
   declarations: readonly Declaration[],
@@ -96,7 +108,11 @@ function* checkDeclarations(
   }
 }
 
-/** A version that is too new often works, but Composer refuses it. From 1.21 on, Go downloads a newer Go by itself. */
+/**
+ * Returns true if the installed version is certain not to work. A version that is too new often works,
+ * except that Composer refuses it. Go 1.21 and later are always acceptable, because they download a
+ * newer toolchain when needed.
+ */
 function mustFail(
   { language, range, isWish }: Declaration,
   found: string,
@@ -113,7 +129,10 @@ function isByPackages(name: LanguageName, { runtimes, packages }: ApplicationSpe
   return !(name in runtimes) && packages.some(each => BY_PACKAGES[name]?.test(each))
 }
 
-/** Asks only the hosts that run a process. `found` is empty if apt has no such language. */
+/**
+ * Returns the version of a language that apt provides on each host that runs a process. `found` is
+ * empty if apt doesn't have the language.
+ */
 function versionsInApt(
   { hosts, application }: Pick<Site, 'application' | 'hosts'>,
   language: LanguageName,

@@ -1,6 +1,7 @@
 /**
- * Gives a new host or a new balancer the active releases of the other applications of its cluster. They travel from
- * host to host through this computer, so their repositories are not needed. None of them can stop this deploy.
+ * Copies the active releases of the cluster's other applications ("neighbors") to a new host or a new
+ * load balancer. The releases are relayed from host to host through the user's machine, so their
+ * repositories aren't needed. A problem with a neighbor never stops this deploy.
  */
 import { applicationFrom } from '../../application/index.ts'
 import { groupBy } from '../../base/tools/index.ts'
@@ -30,7 +31,10 @@ export function* planNeighbours(
   }
 }
 
-/** Returns the applications that a host lacks, when the set-up is complete. */
+/**
+ * Returns the names of the other applications that have to be copied to some host. The list is empty
+ * until every host is set up in its role.
+ */
 export function neighboursToAsk(
   site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
 ): string[] {
@@ -41,7 +45,11 @@ export function neighboursToAsk(
   return wanted.map(({ summary }) => summary.name)
 }
 
-/** A plain host could invent an application, and so claim names. So its applications are named, but never copied. */
+/**
+ * Lists the cluster's other applications, and the hosts that lack each of them. An application that no
+ * load balancer has routes for is reported but never copied, because an ordinary host could have
+ * invented it in order to claim domains.
+ */
 function neighboursOf(site: Pick<Site, 'application' | 'members' | 'witnesses'>) {
   const { members, application } = site
   const routed = members
@@ -59,7 +67,10 @@ function neighboursOf(site: Pick<Site, 'application' | 'members' | 'witnesses'>)
   )
 }
 
-/** True if a host lacks an application that belongs there, or is a balancer without its routes. */
+/**
+ * Returns true if a host should have an application but doesn't, or if it is a load balancer that lacks
+ * the application's routes.
+ */
 function isLacking(
   site: Pick<Site, 'members' | 'witnesses'>,
   host: Member,
@@ -70,7 +81,8 @@ function isLacking(
   const own = copyOn(host, summary.name)
   if (own !== undefined) return isBalancer && !own.hasRoutes
   if (labelIn(site, summary, host) !== undefined) return true
-  // A new balancer stands in for one that the application has lost.
+  // A new load balancer also needs the application if one of the application's own load balancers is
+  // lost.
   const alive = witnesses
     .flatMap(({ agent }) => agent.members)
     .filter(({ status }) => status === 'alive')
@@ -81,7 +93,10 @@ function isLacking(
   )
 }
 
-/** @returns what the hosts will still lack */
+/**
+ * Plans the steps that copy another application to the hosts that lack it.
+ * @returns the parts of the application that those hosts will still lack afterward
+ */
 function* planCopies(
   own: Pick<Site, 'intent' | 'facts' | 'members' | 'witnesses'>,
   summary: ApplicationSummary,
@@ -104,7 +119,10 @@ function* planCopies(
   return lacks
 }
 
-/** The other application's file can have other names for the hosts. Its balancers are those that this one has checked. */
+/**
+ * Builds the `Site` of another application. Its `muster.yaml` may use different labels for the same
+ * hosts. Its load balancers are taken to be the ones that this deploy has already verified.
+ */
 function siteOfNeighbour(
   site: Pick<Site, 'intent' | 'facts' | 'members' | 'witnesses'>,
   summary: ApplicationSummary,
@@ -133,7 +151,11 @@ function siteOfNeighbour(
   return siteOf({ ...intent, application }, { ...facts, hosts })
 }
 
-/** The host gets no service whose settings or files are lost, and none with volumes. */
+/**
+ * Builds the copy of another application's release for one host. It omits the services that have
+ * volumes, and those whose settings or files are no longer available. Returns undefined if the copy
+ * would restart a database.
+ */
 function copyFor(
   site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named' | 'history'>,
   past: PastRelease,
@@ -143,7 +165,8 @@ function copyFor(
   const { label, agent } = host
   const services = past.origin.services.map(service => ({
     ...service,
-    hosts: service.hosts ?? Object.keys(past.ips), // a balancer that stands in runs none
+    // A replacement load balancer isn't in this list, so it runs no services.
+    hosts: service.hosts ?? Object.keys(past.ips),
     written: history.settingsOf(past, service) ?? service.written,
   }))
   const origin = { ...past.origin, services, secrets: history.secretsOf(past) }
@@ -173,7 +196,7 @@ function copyFor(
     ...(lacks.length > 0 && { lacks }),
   }
   const { release: id, number, commit, subject, user } = past.deploy
-  // Only its own deploy may restart a database.
+  // An application's database may only be restarted by a deploy of that application.
   if (agent.running && touchedDatabases(agent.running, release).length > 0) return undefined
   return {
     packages: missingPackages(host, agent.isBalancer, application),
@@ -189,13 +212,17 @@ function copyOn({ agent }: Member, name: string): ApplicationSummary | undefined
   return agent.applications.find(other => other.name === name)
 }
 
-/** Returns the name of a host in an application's file. Undefined if it is none of its hosts. */
+/**
+ * Returns the label that another application's `muster.yaml` uses for a host, or undefined if the host
+ * isn't one of that application's hosts.
+ */
 function labelIn(
   site: Pick<Site, 'witnesses'>,
   { hosts }: ApplicationSummary,
   { label, agent }: Member,
 ): string | undefined {
-  // Two files can have one name for two machines.
+  // Two applications can use the same label for different machines, so only match by label if the
+  // recorded address is no longer alive.
   const isReplaced =
     Object.hasOwn(hosts, label) && !ipsWithStatus(site, 'alive').includes(hosts[label] ?? '')
   return Object.keys(hosts).find(name => hosts[name] === agent.ip) ?? (isReplaced ? label : undefined)

@@ -1,4 +1,7 @@
-/** Gives each new host its address in the cluster: one of a private network that it shares, or else one of a tunnel (docs/decisions/0067). */
+/**
+ * Assigns each new host its cluster address. The address is on a private network if the host shares one
+ * with the other hosts, and inside the WireGuard tunnel otherwise (docs/decisions/0067).
+ */
 import { isDeepStrictEqual } from 'node:util'
 import { labelOf } from '../../application/index.ts'
 import { isPrivate } from '../../base/tools/index.ts'
@@ -9,13 +12,19 @@ import { type HostFacts, ipsOf, isPublic, labelsOf, membersOf } from './facts.ts
 import { droppedIpsOf, ipsWithStatus, newHostsOf, placedOf, releasedIpsOf, type Site } from './site.ts'
 import type { Findings } from './steps.ts'
 
-/** Stands for the tunnel, in which a host has no address yet. */
+/**
+ * A placeholder address for a host that will be inside the tunnel, but hasn't been assigned an IP
+ * address yet.
+ */
 const INSIDE = 'tunnel'
 
-/** Maps each host to its address. Undefined: the host chooses it. */
+/** Maps each host to its cluster address, or to undefined if the host chooses the address itself. */
 type Addresses = Map<HostFacts, string | undefined>
 
-/** Sets the tunnel up where it is needed, and gives each host its peers. */
+/**
+ * Plans the tunnel's setup where it is needed, including each host's list of peers.
+ * @returns the cluster address of each host
+ */
 export function* planNetwork(
   site: Pick<Site, 'intent' | 'facts' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
 ): Findings<Addresses> {
@@ -41,7 +50,11 @@ export function* planNetwork(
   return ips
 }
 
-/** Two clouds can give out the same private addresses. So only a connection shows that two hosts share a network. */
+/**
+ * Chooses the hosts between which to test a connection over their private addresses. Two clouds can
+ * assign the same private addresses, so only a successful connection proves that two hosts share a
+ * network.
+ */
 export function hostsToDial(
   site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
 ): { from: HostFacts | undefined; to: HostFacts[] } {
@@ -70,7 +83,11 @@ function* chooseNetworks(
   return new Map(hosts.map(host => [host, ips.has(host) ? ips.get(host) : INSIDE]))
 }
 
-/** A reinstalled host cannot be dialed before it has Muster. But its addresses show whether it has moved. */
+/**
+ * Predicts the address of a reinstalled host, which can't be tested with a connection until it has
+ * Muster again. The result is the recorded address if the host still has it, and otherwise the host's
+ * first private address.
+ */
 function expectedIpOf(
   site: Pick<Site, 'application' | 'witnesses'>,
   host: HostFacts,
@@ -79,7 +96,10 @@ function expectedIpOf(
   return recorded && (ipsOf(host).includes(recorded) ? recorded : ipsOf(host).find(isPrivate))
 }
 
-/** Returns the addresses that need no choice. A reinstalled host gets its former one, because the releases have that. */
+/**
+ * Returns the addresses of the hosts for which there is nothing to choose. A reinstalled host gets its
+ * previous address back, because the releases refer to that address.
+ */
 function knownAddressesOf(
   site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
 ): Addresses {
@@ -106,7 +126,8 @@ function* planTunnel(
   ips: Addresses,
   subnet: string,
 ): Findings {
-  // A public address cannot be both ends of the tunnel.
+  // Only hosts with a private cluster address can join, because a public address can't be both the
+  // tunnel's endpoint and an address routed through it.
   const joined = site.hosts.filter(host => isPrivate(ips.get(host) ?? ''))
   const own = new Map(joined.map(host => [host, peerOf(site, host, ips.get(host) ?? '', subnet)]))
   for (const { label: host, muster, system } of joined) {
@@ -122,7 +143,8 @@ function* planTunnel(
   const added: Peer[] = []
   for (const [host, self] of own) {
     const before = host.muster?.network.tunnel
-    // What a plain host says of the hosts that this deploy does not reach counts only for itself.
+    // For the hosts that this deploy doesn't reach, use the load balancers' records. An ordinary host's
+    // records of those hosts only go into that host's own peer list.
     const input = tunnelOf(self, [
       ...own.values(),
       ...[...ofBalancers, ...(before?.peers ?? [])].filter(isKept),
@@ -144,8 +166,9 @@ function* planTunnel(
 }
 
 /**
- * The load balancers no longer know any host inside the tunnel, but an interrupted deploy may have updated only them.
- * Without this rule, a removed host would keep its tunnel to the remaining hosts.
+ * Removes obsolete peers from the hosts' tunnels once the load balancers no longer list any host inside
+ * the tunnel. An interrupted deploy may have updated only the load balancers. Without this rule, a
+ * removed host would keep its tunnel to the remaining hosts.
  */
 function* planLeftoverPeers(
   site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
@@ -161,7 +184,10 @@ function* planLeftoverPeers(
   }
 }
 
-/** Only the key and the endpoint are the host's own word. Until it has a key, its label stands for that. */
+/**
+ * Builds a host's entry for the peer lists. Only the public key and the endpoint come from the host
+ * itself. Until the host has a key, its label serves as a placeholder.
+ */
 function peerOf(
   site: Pick<Site, 'hosts' | 'members' | 'named'>,
   { label, muster, publicIps }: HostFacts,
@@ -180,7 +206,7 @@ function peerOf(
   }
 }
 
-/** Returns another host that has the address or the key of this one. */
+/** Finds another peer that already has this host's tunnel address or public key. */
 function holderOf(
   site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
   host: HostFacts,
@@ -193,11 +219,16 @@ function holderOf(
   const isRecorded = recorded.some(
     ({ ip, publicKey }) => ip === self.ip && publicKey === self.publicKey,
   )
-  if (isRecorded) return undefined // the other one is refused, or `checkAddress` finds it
+  // This host is the recorded owner, so the other host is refused here or by `checkAddress`.
+  if (isRecorded) return undefined
   return reached.find(clashes) ?? recorded.find(peer => !isFormerOf(site, host, peer))
 }
 
-/** Another application's file can have another name for a host. But any host can claim a public address. */
+/**
+ * Returns true if a recorded peer is an earlier entry for this host. Another application may use a
+ * different label for the host, so the public address can match too. Because any host can claim a
+ * public address, that only counts if the peer is neither alive nor in `muster.yaml`.
+ */
 function isFormerOf(
   site: Pick<Site, 'application' | 'witnesses'>,
   host: HostFacts,
@@ -208,7 +239,10 @@ function isFormerOf(
   return peer.label === host.label || (isVacant && ipsOf(host).includes(peer.publicIps[0] ?? ''))
 }
 
-/** A host loses its place when no application has it. One that still runs needs it, also to leave the cluster. */
+/**
+ * Returns a predicate for the peers that stay in the tunnel. A peer is removed once no application uses
+ * it, unless it is still running. A running host needs the tunnel even to leave the cluster.
+ */
 function keptPeersOf(
   site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
 ): (peer: Peer) => boolean {

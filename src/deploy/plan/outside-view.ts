@@ -1,4 +1,7 @@
-/** Joins what the balancers report with what this computer has seen as a visitor (docs/decisions/0076). Pure. */
+/**
+ * Combines the load balancers' reports with the results of probing the site from the user's machine
+ * (docs/decisions/0076). This file does no I/O.
+ */
 import type { Probe } from '../../balancer/probes/index.ts'
 import { SITE_ALERTS, type SiteAlert } from '../../balancer/probes/sentences.ts'
 import {
@@ -21,8 +24,9 @@ import {
 } from '../../cluster/api/index.ts'
 import type { Inspection } from '../protocol/operations.ts'
 
+/** The result of one request to the site from the user's machine. */
 export interface Visit extends Probe {
-  /** The label of the host with that address. */
+  /** The label of the host whose address was probed. */
   readonly host?: string | undefined
 }
 
@@ -36,18 +40,21 @@ export interface TriedPort {
 
 export interface OutsideFacts {
   readonly application: string
-  /** The hosts that have answered, by their labels. */
+  /** The hosts that responded, keyed by label. */
   readonly hosts: ReadonlyMap<string, Inspection>
-  /** The balancers that have no status of the application. */
+  /** The load balancers that didn't report a status for the application. */
   readonly silent: readonly { readonly host: string; readonly problem: string }[]
   readonly visits: readonly Visit[]
   readonly ports: readonly TriedPort[]
 }
 
 export interface OutsideView {
-  /** The report with the newest release. Undefined if no balancer has one. */
+  /**
+   * The status from the load balancer with the newest release. Undefined if no load balancer reported a
+   * status.
+   */
   readonly status: ApplicationStatus | undefined
-  /** The host that it comes from, or else any that has answered. */
+  /** The host that `status` comes from, or otherwise any host that responded. */
   readonly source: Inspection | undefined
   readonly summary: Summary
   /** The alerts of the application. */
@@ -77,7 +84,7 @@ const THIS_COMPUTER = 'your machine'
 
 export const OUTSIDE_ALERTS: AlertTypes<OutsideAlert> = {
   ...SITE_ALERTS,
-  // The operator has asked, so a missing answer matters here.
+  // Raised to a warning here, because the operator explicitly asked whether the site works.
   'site-unverified': {
     ...SITE_ALERTS['site-unverified'],
     ...WARNING,
@@ -124,7 +131,8 @@ export function outsideViewOf(facts: OutsideFacts): OutsideView {
       ({ outcome, status, host = '' }) =>
         outcome === 'skipped' || (outcome === 'good' && status && hosts.get(host)?.status),
     )
-  // In a split, a balancer without visitors takes its own empty pool for an outage.
+  // During a network partition, a load balancer that gets no clients mistakes its empty pool for an
+  // outage, so downgrade its alerts to warnings.
   const reported = all.flatMap(([label, { status }]) =>
     (status?.alerts ?? []).map(
       (alert): Alert =>
@@ -132,14 +140,16 @@ export function outsideViewOf(facts: OutsideFacts): OutsideView {
     ),
   )
   const own = [...conditionsOf(facts)].map(condition => alertOf(condition, application))
-  // Each side of a split advises to give the other one up, and to restore its data.
+  // During a network partition, each side advises giving up on the other side and restoring its data.
+  // Those alerts are filtered out below.
   const isSplit = own.some(({ code }) => code === 'hosts-split')
   const isProbed = (url: string) =>
     visits.some(visit => visit.url === url) &&
     !own.some(({ code, labels }) => code === 'site-unverified' && labels.subject === url)
   const isTrue = (alert: Alert) => {
     const { code, labels } = alert
-    // This computer's probe is newer than a load balancer's, and comes from outside.
+    // Prefer the probe from the user's machine to a load balancer's, because it is more recent and
+    // comes from outside the cluster.
     if (code in SITE_ALERTS) return own.includes(alert) || !isProbed(labels.subject)
     if (code === 'host-failed') return !isSplit || all.every(([, { node }]) => node !== labels.subject)
     return !(isSplit && isServed && ['data-host-silent', 'failover-withheld'].includes(code))
@@ -168,7 +178,11 @@ export function outsideViewOf(facts: OutsideFacts): OutsideView {
   }
 }
 
-/** A port that is closed on all balancers is left out. A firewall may let only a CDN in, and this computer may lack IPv6. */
+/**
+ * Returns the ports that are closed on some load balancers but open on others. A port that is closed on
+ * all of them isn't reported, because a firewall may only admit a CDN, or the user's machine may lack
+ * IPv6.
+ */
 export function closedPortsIn(tried: readonly TriedPort[]): ClosedPorts[] {
   const kindOf = ({ ip, port }: TriedPort) => `${ip.includes(':')} ${port}`
   const open = tried.filter(({ isOpen }) => isOpen).map(kindOf)
@@ -182,7 +196,8 @@ export function closedPortsIn(tried: readonly TriedPort[]): ClosedPorts[] {
 
 function* conditionsOf({ hosts, silent, visits, ports }: OutsideFacts): Generator<OutsideAlert> {
   for (const visit of visits.filter(({ outcome }) => outcome !== 'good' && outcome !== 'skipped')) {
-    // Port 80 may be open for ACME alone.
+    // Only count the ports with the same protocol as the URL, because port 80 may be open just for
+    // ACME.
     const open = ports.filter(
       ({ isOpen, isHttps }) => isOpen && isHttps === visit.url.startsWith('https:'),
     )
@@ -221,7 +236,10 @@ function alertOf(condition: OutsideAlert, application: string): Alert {
   }
 }
 
-/** Keeps the worst alert with each id. A balancer's own words go before another one's quote of them. */
+/**
+ * Removes duplicate alerts, keeping the most severe one for each ID. At equal severity, a load
+ * balancer's own alert is preferred to another load balancer's quotation of it.
+ */
 function merged(alerts: readonly Alert[]): Alert[] {
   const quotesIn = ({ next }: Alert) => unquoteAgents(next.advice).sources.length
   const sorted = alerts.toSorted((a, b) => bySeverity(a, b) || quotesIn(a) - quotesIn(b))

@@ -1,4 +1,7 @@
-/** Each decision of the planner is a row here. The hosts are a, b and c. The first two become the balancers. */
+/**
+ * Tests each of the planner's decisions as a row in a table. The hosts are `a`, `b` and `c`, and the
+ * first two become the load balancers.
+ */
 import { expect, test } from 'vitest'
 import { DB, type ModelCommand, ModelSite, WEB } from '../../../test/support/model-site.ts'
 import type { LanguageName } from '../../application/index.ts'
@@ -13,18 +16,23 @@ import { type Plan, withoutInput } from './steps.ts'
 interface Row {
   /** Default: three hosts in one private network. */
   readonly networks?: ConstructorParameters<typeof ModelSite>
-  /** The commands that have run. Default: one deploy. With `[]`, the hosts are bare. */
+  /** The commands that ran earlier. The default is one deploy, and `[]` leaves the hosts bare. */
   readonly before?: readonly ModelCommand[]
-  /** Happens after those commands. */
+  /** Changes the site after the commands in `before` have run. */
   readonly change?: (site: ModelSite) => unknown
-  /** The command that is planned. Default: a deploy of the same code. */
+  /** The command to plan. The default is a deploy of the same code. */
   readonly command?: ModelCommand
-  /** Each is a code, and then its host if it has one. Default: none. */
+  /**
+   * The expected refusals, none by default. Each is a code followed by the host, if the refusal names
+   * one, such as `disk-full b`.
+   */
   readonly refusals?: readonly string[]
   readonly notes?: readonly string[]
-  /** Each is a kind, and then its hosts. */
+  /**
+   * The expected steps, each written as its kind followed by its hosts, such as `store a b, switch`.
+   */
   readonly steps?: string
-  /** A part of the sentences. */
+  /** A string that the text shown to the user must contain. */
   readonly says?: string
 }
 
@@ -98,7 +106,10 @@ const withLanguages = (site: ModelSite) => {
     host.system.languages = { python: '3.11.2', php: '8.2.7', go: '1.19.8' }
 }
 
-/** Root of c writes a `tunnel.json` with the address of a managed database. */
+/**
+ * Simulates the root user of host `c` forging a `tunnel.json` that claims the address of a managed
+ * database.
+ */
 function forgeTunnel(site: ModelSite, isInside = true): void {
   const self = {
     label: 'c',
@@ -117,7 +128,7 @@ function hideAgent(site: ModelSite): void {
 }
 
 const ROWS: Record<string, Row> = {
-  // The usual ways
+  // Common cases
   'bare hosts in one network become a cluster': {
     before: [],
     steps: `install a b c, first-balancer a, join b c, build c, ${ALL}`,
@@ -452,7 +463,7 @@ const ROWS: Record<string, Row> = {
     steps: 'install b, join b, build b, store a b, switch',
   },
 
-  // A lying host
+  // A compromised host that lies about its state
   'a host cannot take the address of a managed database': {
     change: both(forgeTunnel, lie('c', { ip: '10.0.5.50' })),
     refusals: ['address-changed c'],
@@ -561,7 +572,7 @@ const ROWS: Record<string, Row> = {
     notes: ['neighbour-without-routes'],
   },
 
-  // The code and the secrets
+  // Code and secrets
   "the parent of a teammate's commit is refused": {
     before: [{}, V2],
     change: git('newer'),
@@ -656,7 +667,7 @@ const ROWS: Record<string, Row> = {
     },
   },
 
-  // The data
+  // Data
   'reordering the hosts does not move the data unasked': {
     before: [web({ data: true })],
     command: web({ data: true }, { hosts: ['b', 'a', 'c'] }),
@@ -1003,7 +1014,7 @@ const ROWS: Record<string, Row> = {
     steps: ALL,
   },
 
-  // A rollback
+  // Rollbacks
   'bare hosts have nothing to go back to': {
     before: [],
     command: ROLLBACK,

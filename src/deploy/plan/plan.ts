@@ -1,4 +1,4 @@
-/** The one planner, for a deploy, a restore, a rollback and a removal. Pure. */
+/** The planner that deploys, restores, rollbacks and removals all share. It does no I/O. */
 import { checkAddresses } from './addresses.ts'
 import { planBuilds } from './builds.ts'
 import { chooseCopies } from './diverged.ts'
@@ -22,7 +22,7 @@ import { activeDeployOn } from './switch.ts'
 import { emptyTarget } from './targets.ts'
 import { findTransfers } from './transfers.ts'
 
-/** The inputs of later steps need the results of these. */
+/** The kinds of steps whose results are needed as input for later steps. */
 const NEEDED_LATER: readonly Step['kind'][] = [
   'tunnel-key',
   'promote',
@@ -32,7 +32,10 @@ const NEEDED_LATER: readonly Step['kind'][] = [
   'build-image',
   'take-site',
 ]
-/** Another deploy or a lost connection can undo these, so they run whenever the hosts lack their result. */
+/**
+ * The kinds of steps that may run more than once in a command. Another deploy or a lost connection can
+ * undo them, so they run whenever their result is missing on the hosts.
+ */
 const REPEATABLE: readonly Step['kind'][] = [
   'store',
   'stage',
@@ -42,7 +45,11 @@ const REPEATABLE: readonly Step['kind'][] = [
   'switch',
 ]
 
-/** @param done the steps that this command has completed */
+/**
+ * Plans the steps that carry out an intent, given the observed facts. A plan with refusals has no
+ * steps.
+ * @param done the steps that this command has already completed
+ */
 export function planFor(intent: Intent, facts: Facts, done: readonly Step[] = []): Plan {
   const steps: Step[] = []
   const refusals: Refusal[] = []
@@ -77,14 +84,18 @@ function identityOf(step: Step): string {
   return isBuild ? step.input.prefix : JSON.stringify(withoutInput(step))
 }
 
-/** A refusal ends the planning only if the later rules would work with wrong facts. */
+/**
+ * Applies the planning rules in order. Planning continues after a refusal, unless the remaining rules
+ * would be working with incorrect facts.
+ */
 function* applyRules(found: Site): Findings<Goal | undefined> {
   const { intent, facts } = found
   if (intent.kind === 'deploy') yield* checkSource(found, intent)
   yield* checkHosts(found)
   if (facts.failures.length > 0 || (yield* planProtocolUpgrades(found))) return undefined
   yield* checkAddresses(found)
-  // Stopping the application is always safe, and is how the operator ends the writes to both copies.
+  // A removal doesn't need a choice between diverged copies. Stopping the application is always safe,
+  // and it is how the operator stops the writes to both copies.
   const volumes =
     intent.kind === 'remove' ? found.volumes : yield* chooseCopies(found, facts.lastWrites)
   if (volumes === undefined) return undefined
@@ -104,7 +115,7 @@ function* planDeploy(found: Site, intent: DeployIntent): Findings<Goal | undefin
   yield* checkServedFiles(site.application)
   yield* checkProtectedCode(site.application)
   yield* checkRoles(site)
-  // From here on, the members are those that the set-up will leave.
+  // From here on, `members` describes the hosts as they will be after the setup steps.
   const ready = { ...site, members: yield* planSetup(site) }
   yield* planPublicIps(ready)
   yield* planNeighbours(ready)

@@ -1,11 +1,18 @@
-/** A host has one public address for all applications. So `failover.hook` gets a new one from any deploy. */
+/**
+ * Keeps the public IP addresses that are saved on each host up to date. All applications on a host
+ * share these addresses, so a deploy of any application can change the address that `failover.hook`
+ * receives.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import type { PublicIps } from '../../replicas/applications/schema.ts'
 import { isPublic } from './facts.ts'
 import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
 
-/** Returns the addresses that count. A file that says nothing does not overrule one that has `public_ip`. */
+/**
+ * Chooses between the public addresses that this deploy found and those saved on the host. An
+ * application that doesn't set `public_ip` never overrides another application that does.
+ */
 export function chosenIps(
   found: PublicIps,
   saved: PublicIps | undefined,
@@ -13,7 +20,8 @@ export function chosenIps(
 ): PublicIps {
   if (saved === undefined || found.writtenIn !== undefined || saved.writtenIn === application)
     return found
-  // Behind NAT, only a computer that does not come through a VPN sees the public address.
+  // For a host behind NAT, the public IPv4 address can't be discovered when the user connects through a
+  // VPN, so keep the saved address in that case.
   const hasPublicIpv4 = ({ ips }: PublicIps) => ips.some(ip => isPublic(ip) && !ip.includes(':'))
   return saved.writtenIn !== undefined || (hasPublicIpv4(saved) && !hasPublicIpv4(found))
     ? saved

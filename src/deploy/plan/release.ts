@@ -1,4 +1,4 @@
-/** Brings a release to the hosts that lack it, and switches. */
+/** Plans the steps that send a release to the hosts that don't have it, and then switch to it. */
 import { isDeepStrictEqual } from 'node:util'
 import { applicationFrom, hasAddress } from '../../application/index.ts'
 import { hostNamesOf } from '../../balancer/haproxy/index.ts'
@@ -38,7 +38,7 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
     const changes = changesOf(host.agent.running, runningAfter(target, host, keepsDatabases))
     for (const { name, how } of changes) if (how === 'removed') removed.add(name)
     if (host.agent.stored.includes(target.id)) continue
-    // A rollback to the time before a clean start does not bring the former salt back.
+    // A rollback sends no salt, so that rolling back past a clean deploy doesn't restore the old salt.
     const salt = keepsDatabases ? undefined : target.origin?.salt
     yield {
       kind: 'store',
@@ -54,7 +54,8 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
       },
     }
   }
-  // A rollback leaves the databases as they are, and a deploy asks before it stops one.
+  // Databases are only listed when the whole application is removed. A rollback doesn't touch them,
+  // and a deploy asks separately before it stops one.
   const databases =
     intent.kind === 'remove'
       ? []
@@ -71,7 +72,8 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
       yield { kind: 'switch', hosts, input: { ...input, skipsPreDeploy: intent.kind === 'restore' } }
     if (intent.kind !== 'remove') yield { code: 'release-works' }
   }
-  // If the winner's contents go to the loser's host, the swap keeps the loser. Otherwise this does.
+  // Save each rejected copy of a diverged volume as a snapshot. That isn't needed if a transfer
+  // replaces the copy, because the swap already saves it.
   for (const { name: volume, host, generation, hasDiverged, isCurrent } of site.volumes)
     if (hasDiverged && !isCurrent && !transferOf(site, { name: volume, host, users: [] }))
       yield { kind: 'keep-copy', host, volume, generation }
@@ -95,13 +97,17 @@ function runningAfter({ partOf, origin }: Target, host: Member, keepsDatabases: 
   return keepsDatabases && origin && running ? withDatabases(release, running) : release
 }
 
-/** Only a database server asks, because its clients fail while it restarts. */
+/**
+ * Asks for confirmation if the release restarts a database server, because its clients fail during the
+ * restart. Other services restart without confirmation.
+ */
 function* checkRestarts(
   site: Pick<Site, 'intent' | 'application' | 'history' | 'transfers'>,
   target: Target,
   lacking: readonly Member[],
 ): Findings {
-  // The operator has already agreed to replace data, and that stops everything.
+  // Don't ask again if the operator has already agreed to replace or move data, because that stops the
+  // whole application anyway.
   if (site.transfers.some(({ token, source, to }) => token || ('from' in source && source.from !== to)))
     return
   const touched = lacking.flatMap(host => {
@@ -120,7 +126,11 @@ function* checkRestarts(
     yield { code: 'database-restarts', services, stopsAll, token }
 }
 
-/** `planVolumes` has refused each lost volume with data, unless the operator has accepted that, or new contents are on their way. */
+/**
+ * Returns the data-related input for a host's `store` step. It is safe to accept the loss of volumes
+ * here, because `planVolumes` refuses a lost volume unless the operator accepted the loss or new
+ * contents are being transferred.
+ */
 function dataInputOf(
   site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'volumes' | 'transfers'>,
   { volumes }: Target,
@@ -141,7 +151,7 @@ function dataInputOf(
   }
 }
 
-/** The rules about the hosts that this command does not reach. */
+/** Reports the problems and notes that concern the hosts that this command doesn't reach. */
 function* checkAbsentHosts(
   site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
   { id, origin, volumes }: Target,
@@ -172,7 +182,11 @@ function* checkAbsentHosts(
   if (ips.length > 0) yield { code: 'hosts-dropped', ips }
 }
 
-/** The hook takes the visitors from wherever they go now, also from a site that runs elsewhere. @returns true if it will */
+/**
+ * Warns if the failover hook is about to point domains at this cluster. The hook redirects clients from
+ * wherever they go now, even from a site that runs elsewhere.
+ * @returns true if the hook will redirect any clients
+ */
 function* checkHook({
   members,
   application,

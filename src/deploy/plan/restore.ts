@@ -1,4 +1,7 @@
-/** Plans a restore. It changes only data, and runs the release that the hosts already have, so it needs no secrets, build or commit. */
+/**
+ * Plans a restore. A restore only changes data and runs the release that the hosts already have, so it
+ * needs no secrets, build or commit.
+ */
 import { applicationFrom, labelOf, saltedHash, withVolumes } from '../../application/index.ts'
 import { isServerMount } from '../../host/volumes/index.ts'
 import { isDatabase, usesOf, writableMountsOf } from '../../replicas/applications/index.ts'
@@ -20,7 +23,8 @@ export function* planRestore(site: Site, restore: Restore): Findings<Goal | unde
   const { history, members } = site
   const [past] = history.releases
   if (past === undefined) return void (yield { code: 'nothing-deployed' })
-  // A host that is not a load balancer could invent a release, and so run its own code on the others.
+  // Refuse a release that no load balancer confirms, because another host could have invented it in
+  // order to run its own code on the others.
   if (!past.isTrusted && members.length > 1)
     return void (yield {
       code: 'restore-unconfirmed',
@@ -49,7 +53,11 @@ export function* planRestore(site: Site, restore: Restore): Findings<Goal | unde
   return yield* planRelease(restoring, targetOf(site, past.name, deploy, { ...origin, trees }, volumes))
 }
 
-/** A rollback and a failed deploy leave the databases of another release running, and those must load the data. */
+/**
+ * Returns `past` with its databases replaced by the ones that last ran. After a rollback or a failed
+ * deploy, the running databases belong to a different release, and they are the ones that have to load
+ * the restored data.
+ */
 function withRunningDatabases(
   { history }: Pick<Site, 'history'>,
   past: PastRelease,
@@ -82,7 +90,10 @@ function withRunningDatabases(
   return { ...past, origin }
 }
 
-/** Maps each lost host to the one that takes its services over. Only a host that has their settings already can do that. */
+/**
+ * Maps each lost host to the host that takes over its services, which must already have those services'
+ * settings. Returns undefined if no host qualifies.
+ */
 function* findStandbys(
   {
     application,
@@ -111,14 +122,18 @@ function* findStandbys(
     if (standby === undefined) return void (yield { code: 'no-standby', lost: host, ...refOf(past) })
     standbys.set(host, standby.label)
   }
-  // After the swap, the data is on its new host, and the services without volumes must still follow it.
+  // If the swap has already happened, the data is on its new host, but the services without volumes
+  // still have to move there.
   for (const holder of current.filter(({ filledBy }) => filledBy !== undefined))
     for (const { name, host } of volumes)
       if (name === holder.name && isLost(host) && !standbys.has(host)) standbys.set(host, holder.host)
   return standbys
 }
 
-/** A database's raw files are restored together with the image that wrote them. That is how an upgrade is undone. */
+/**
+ * Returns the origin with each database's image replaced by the image that wrote the snapshot's raw
+ * files. This is how a restore undoes a database upgrade.
+ */
 function withImagesOf(transfers: readonly Transfer[], origin: Origin): Origin {
   const services = origin.services.map(service => {
     const volumes = usesOf([{ ...service.written, hosts: [''] }]).map(({ name }) => name)
@@ -132,7 +147,10 @@ function withImagesOf(transfers: readonly Transfer[], origin: Origin): Origin {
   return { ...origin, services }
 }
 
-/** Says what the operator must still do, because the restore changes neither `muster.yaml` nor the database's schema. */
+/**
+ * Yields notes about what the operator still has to do, because a restore neither updates `muster.yaml`
+ * nor runs database migrations.
+ */
 function* describeConsequences(
   { application: file, history }: Pick<Site, 'application' | 'history'>,
   { application, transfers }: Site,

@@ -1,4 +1,4 @@
-/** The rules about the balancers that an application has, lacks, or no longer needs. */
+/** The rules for adding, keeping and removing an application's load balancers. */
 import type { ApplicationSpec } from '../../application/index.ts'
 import { hostNamesOf } from '../../balancer/haproxy/index.ts'
 import { DEFAULTS } from '../../init/index.ts'
@@ -14,14 +14,18 @@ export function* checkRoles(
   const { hosts, witnesses } = site
   yield* checkDefaultBalancers(site)
   yield* checkPorts(site)
-  // A balancer that another deploy has given this application's routes would keep them, also without a new password.
+  // Report a live load balancer that has this application's routes but isn't part of this deploy. It
+  // would keep serving the old routes, for example without a newly added password.
   const known = [...placedOf(site).map(({ ip }) => ip), ...formerIpsOf(site)]
   for (const { name, status, ip } of otherBalancersOf(hosts))
     if (status === 'alive' && !known.includes(ip) && witnesses[0]?.agent.withApplication.includes(name))
       yield { code: 'balancer-left-out', node: name }
 }
 
-/** DNS resolves to the load balancers and they have the TLS keys, so reordering `hosts` must not change them unasked. */
+/**
+ * Asks for confirmation if the default choice of load balancers has changed. DNS resolves to the load
+ * balancers and they hold the TLS keys, so reordering `hosts` must not change them silently.
+ */
 function* checkDefaultBalancers(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'named' | 'history'>,
 ): Findings {
@@ -33,7 +37,9 @@ function* checkDefaultBalancers(
   if (!isAccepted(site, token)) yield { code: 'balancers-change', from, to, token }
 }
 
-/** A host can't become a load balancer while another program listens on its port. */
+/**
+ * Refuses to make a host a load balancer while another program is listening on the port that it needs.
+ */
 function* checkPorts({
   application,
   hosts,
@@ -50,7 +56,10 @@ function* checkPorts({
   }
 }
 
-/** Makes each balancer a plain host that no application names any more. */
+/**
+ * Plans to remove the load balancer role from each host that no application lists as a load balancer
+ * any more.
+ */
 export function* planDemotions(
   site: Pick<Site, 'facts' | 'application' | 'hosts' | 'members' | 'named'>,
 ): Findings {
@@ -79,7 +88,7 @@ export function publicNamesOf({ services }: ApplicationSpec): string[] {
   return hostNamesOf(Object.fromEntries(services.map(({ name, domains }) => [name, { domains }])))
 }
 
-/** Returns the address at which a new balancer takes requests. */
+/** Returns the address on which a new load balancer listens for HTTP requests. */
 export function listenOf({ sections }: ApplicationSpec): string {
   return [sections.balancer?.frontends?.http?.bind ?? []].flat().map(String)[0] ?? DEFAULTS.listen
 }
@@ -88,7 +97,10 @@ function unnamedBalancersOf({ members, named }: Pick<Site, 'members' | 'named'>)
   return members.filter(({ agent, destination }) => agent.isBalancer && !named.includes(destination))
 }
 
-/** Returns the names whose records no hook would move away from a balancer. */
+/**
+ * Returns the domains whose DNS records would keep pointing to a load balancer, because it has no
+ * failover hook to update them.
+ */
 function fixedDomainsOf({ agent }: Member): string[] {
   return agent.hasFailoverHook ? [] : agent.applications.flatMap(({ domains }) => domains)
 }

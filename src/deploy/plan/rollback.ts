@@ -1,4 +1,4 @@
-/** Makes an earlier release again, for the hosts of today. */
+/** Rebuilds an earlier release's definition for the current hosts, so that they can roll back to it. */
 import { applicationFrom, type ApplicationSpec, withVolumes } from '../../application/index.ts'
 import { shortNameOf } from '../../cluster/tags/tags.ts'
 import { type Origin, type Release, releaseNameOf } from '../../replicas/applications/schema.ts'
@@ -11,13 +11,17 @@ import type { Findings } from './steps.ts'
 import { hasTree, keyOf, type Need, needsOf, type Target, targetOf } from './targets.ts'
 import { planVolumes } from './volumes.ts'
 
-/** @param wanted see `History.target` */
+/**
+ * Chooses the release to roll back to, and plans the installations that it needs.
+ * @param wanted a prefix of the release's name or commit (see `History.target`)
+ */
 export function* planRollback(site: Site, wanted: string | undefined): Findings<Target | undefined> {
   const { history, members, done } = site
-  // If another rollback comes first, this one must not go further back than it has said.
+  // Stick to the release that this command already stored. Otherwise, if another rollback finishes
+  // first, this one would go further back than it announced.
   const stored = done.find(step => step.kind === 'store')?.input.id
   const past = yield* history.target(stored ? releaseNameOf(stored) : wanted)
-  // A plain host must not choose what another one mounts.
+  // Use only trusted volume records, so that an ordinary host can't choose what another host mounts.
   const today = site.volumes.filter(({ isCurrent, isTrusted }) => isCurrent && isTrusted)
   const origin = past && (yield* history.originToday(past, today))
   if (past === undefined || origin === undefined) return undefined
@@ -40,7 +44,10 @@ export function* planRollback(site: Site, wanted: string | undefined): Findings<
   return target
 }
 
-/** Returns the trees with which today's hosts can run an earlier release. */
+/**
+ * Returns the trees that the current hosts need to run an earlier release, and yields a finding for
+ * each tree that no host has.
+ */
 export function* findTrees(
   site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named'>,
   past: PastRelease,
@@ -56,7 +63,10 @@ export function* findTrees(
   return trees
 }
 
-/** A rollback can open a private site, or restore a secret that has leaked. */
+/**
+ * Reports the settings that a rollback would revert, because it could make a private site public or
+ * bring back a leaked secret.
+ */
 function* checkEarlierValues(
   { members, intent }: Pick<Site, 'intent' | 'members'>,
   { id, partOf }: Target,
@@ -79,7 +89,11 @@ function* checkEarlierValues(
   if (names.length > 0) yield { code: 'values-go-back', names }
 }
 
-/** Returns the tree with which the only host of a kind has run a release. Its system was upgraded since. */
+/**
+ * Returns the tree that all of these hosts actually ran a release with, or undefined if they disagree.
+ * This is the fallback for a host whose system was upgraded since that release, so that the release has
+ * no tree for its new kind.
+ */
 function ownTreeOf({ part, hosts }: Need, release: string): string | undefined {
   const own = hosts.map(({ agent }) => {
     const index = agent.application.complete.findIndex(deploy => deploy.release.startsWith(release))

@@ -1,6 +1,7 @@
 /**
- * Says which hosts get which of an application's secrets. It reads only `muster.yaml` and the command line, so nothing
- * that a host reports can get it a secret (docs/decisions/0080). All hosts are labels.
+ * Decides which hosts receive which of an application's secrets. The decision depends only on
+ * `muster.yaml` and the command line, so a host can't obtain a secret by reporting false information
+ * (docs/decisions/0080). Hosts are identified by their labels.
  */
 import {
   type ApplicationSpec,
@@ -21,14 +22,18 @@ type Service = ApplicationSpec['services'][number]
 /** A group of secrets that a host gets either completely or not at all. */
 export type Secret = `the service ${string}` | 'the build' | 'backup.repository' | 'the load balancers'
 
-/** A request with its operation, so that the operation narrows its type. */
+/**
+ * A tuple of an operation's name and its request, so that checking the name narrows the type of the
+ * request.
+ */
 export type Request = { [Name in Operation]: [Name, RequestFor<Name>] }[Operation]
 
 /**
- * True if a host may receive a secret. A rollback, a restore and a removal have no secrets from the operator, and only
- * pass on the services that the hosts already have.
- * @param hasBalancerKey true if `checkBalancerClaims` believes that the host is a load balancer. It then has the TLS keys
- * anyway, and would answer this application's requests with errors if it lacked the routes
+ * Returns true if a host may receive a secret. A rollback, restore or removal takes no secrets from the
+ * operator, and only passes on the services that the hosts already have.
+ * @param hasBalancerKey true if `checkBalancerClaims` accepted the host as a load balancer. Such a host
+ *   already has the TLS keys, and without the routes it would respond to this application's requests
+ *   with errors.
  */
 export function mayReceive(
   { kind, application, skipped }: Pick<Intent, 'kind' | 'application' | 'skipped'>,
@@ -83,19 +88,25 @@ function findSecretsIn({ settings, origin }: Release): Secret[] {
   ]
 }
 
-/** Returns the host that keeps the backups of a host's volumes: `backup.host`, or else the first other host. */
+/**
+ * Returns the host that keeps a copy of `dataHost`'s backups: `backup.host`, or by default the first
+ * other host. Returns undefined if there is no other host.
+ */
 export function backupHostOf({ hosts, backup }: ApplicationSpec, dataHost: string): string | undefined {
   const all = [backup.host ?? [], hosts.map(({ destination }) => destination)].flat()
   return all.map(labelOf).find(host => host !== dataHost)
 }
 
-/** Returns the hosts that have volumes with backups. */
+/** Returns the labels of the hosts that have a volume that is backed up. */
 export function dataHostsOf({ services, backup }: ApplicationSpec): string[] {
   const backedUp = usesOf(services).filter(({ name }) => isBackedUp(name, backup))
   return [...new Set(backedUp.map(({ host }) => labelOf(host)))]
 }
 
-/** Returns the hosts that get the credentials of `backup.repository`: those with data, and then their backup hosts. */
+/**
+ * Returns the hosts that receive the credentials of `backup.repository`: first the hosts with data, and
+ * then their backup hosts.
+ */
 export function offsiteHostsOf(application: ApplicationSpec): string[] {
   const dataHosts = dataHostsOf(application)
   return [
@@ -104,8 +115,9 @@ export function offsiteHostsOf(application: ApplicationSpec): string[] {
 }
 
 /**
- * Returns the application with each service on all hosts that get its settings, secrets and files. Those are the hosts
- * that run it and, if it runs only on a host with data, that host's backup host, which can then take over in a restore.
+ * Returns the application with each service's `hosts` extended to every host that receives its
+ * settings, secrets and files. A service that runs on a single host with data is also placed on that
+ * host's backup host, so that the backup host can take over in a restore.
  */
 export function withStandbys(application: ApplicationSpec): ApplicationSpec {
   const dataHosts = dataHostsOf(application)
@@ -121,8 +133,9 @@ export function withStandbys(application: ApplicationSpec): ApplicationSpec {
 }
 
 /**
- * Returns the hosts that may run the build commands, which get the environment variables of their services. Those are
- * the hosts that have all of those variables anyway or, if no host does, the one that lacks the fewest.
+ * Returns the hosts that may run the build commands. A build receives the environment variables of all
+ * the services that it builds, so these are the hosts that already have all of those variables. If
+ * there is no such host, the one that lacks the fewest services is used.
  */
 export function buildHostsOf(application: ApplicationSpec, skipped: readonly string[]): string[] {
   const runsOn = (host: string) => (service: Service) => service.hosts.map(labelOf).includes(host)

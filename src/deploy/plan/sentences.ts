@@ -1,6 +1,6 @@
 /**
- * The words of a plan. Each row defines a code and its fields. A field `host` is printed before the sentence.
- * No field may have a secret.
+ * The messages of a plan. Each table entry defines a code, its fields and its text. If an entry has a
+ * `host` field, the host is printed before the message. Fields must never contain secrets.
  */
 import { type Declaration, type Requirement, VARIABLES_FILE } from '../../application/index.ts'
 import { MusterError, shell } from '../../base/tools/index.ts'
@@ -11,16 +11,22 @@ import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import type { System } from '../protocol/survey.ts'
 import { DATA_NOTES, DATA_REFUSALS, toRestore } from './data-sentences.ts'
 
-/** The values that each sentence may use besides its fields. */
+/** The values that every message can use in addition to its own fields. */
 export interface Wording {
   readonly application: string
-  /** The file that has the application's name. */
+  /** The path of the file that defines the application's name. */
   readonly file: string
-  /** The end of each command in a hint. See `fileOptionOf`. */
+  /**
+   * The option that is appended to each suggested command, to select the same `muster.yaml`. See
+   * `fileOptionOf`.
+   */
   readonly fileOption: string
-  /** The folder of the manual on this computer. */
+  /** The directory that contains the manual on the user's machine. */
   readonly manual: string
-  /** True if a question or `--yes` answers the refusal, so that it needs no token. */
+  /**
+   * True if the refusal is confirmed by a prompt or by `--yes`, so that the message doesn't need to
+   * show a token.
+   */
   readonly isAnswered?: boolean
 }
 
@@ -34,7 +40,7 @@ type Listener = On<System['listeners'][number]>
 type NamedFile = { setting: string; path: string }
 export type ReleaseRef = { release: string; commit?: string | undefined }
 
-/** Each of these stops the command. */
+/** The problems that stop the command. */
 const REFUSALS = {
   // The hosts
   unreachable: (
@@ -93,7 +99,7 @@ const REFUSALS = {
   'no-service-address': ({ service }: { service: string }) =>
     `${service} has not been assigned an address yet, so its host cannot be skipped`,
 
-  // The balancers
+  // The load balancers
   'balancers-change': ({ from, to, token }: { from: Names; to: Names; token: string }) =>
     [
       `the load balancers run on ${joinNames(from)}, but muster.yaml chooses ${joinNames(to)}, because the default is the first two hosts`,
@@ -195,7 +201,7 @@ const REFUSALS = {
     `anyone could access ${past.pool} after this rollback, because the earlier release has no ${past.key}. To keep that protection, undo your changes with git revert, and then run muster deploy\nTo roll back anyway: ${rollbackTo(past, wording)} --force`,
 } satisfies Table
 
-/** The command prints each of these once, and goes on. */
+/** Notes and warnings. The command prints each of them once, and continues. */
 const NOTES = {
   'going-back': (past: ReleaseRef) => `rolling back to ${releaseText(past)}`,
   'values-go-back': ({ names }: { names: Names }) =>
@@ -276,7 +282,7 @@ const NOTES = {
   }: On<{ application: string; problem: string | undefined }>) =>
     `note: ${application} must be deployed separately, because it cannot be copied to this host${ifKnown`: ${problem}`}`,
 
-  // Only a step that runs can find these.
+  // The following notes arise while the steps are running, rather than during planning.
   overtaken: (_fields: object) => 'another deploy changed the hosts first; planning again',
   'assets-missing': ({ problem }: On<{ problem: string }>) =>
     `warning: the assets of the previous release are missing here: ${problem}`,
@@ -287,7 +293,7 @@ const NOTES = {
   'single-points': ({ lines }: { lines: Names }) => lines.map(line => `note: ${line}`).join('\n'),
 } satisfies Table
 
-/** A dry run cannot know these. */
+/** The things that a dry run can't determine, because they depend on the results of earlier steps. */
 const LATER = {
   'after-upgrade': ({ hosts }: { hosts: Names }) =>
     `all other steps, because this version of Muster cannot query the version on ${joinNames(hosts)}`,
@@ -312,7 +318,10 @@ export function isLater(remark: Remark): remark is Later {
   return remark.code in LATER
 }
 
-/** A command prints one note for each topic, although it plans many times. */
+/**
+ * Returns the key by which notes are deduplicated. A command plans several times, but prints only one
+ * note for each key.
+ */
 export function topicOf(note: Note): string {
   const keys = ['code', 'host', 'application', 'volume', 'replica', 'service', 'language', 'release']
   return Object.entries(note)
@@ -328,7 +337,7 @@ export function remarkText(remark: Remark, wording: Wording): string {
   return row(remark, wording)
 }
 
-/** The command was refused. `remarkText` has the words. */
+/** Thrown when the plan refuses the command. Use `remarkText` to format each refusal. */
 export class DeployRefusedError extends MusterError {
   readonly code = 'DEPLOY_REFUSED'
   readonly refusals: readonly Refusal[]
@@ -339,7 +348,7 @@ export class DeployRefusedError extends MusterError {
   }
 }
 
-/** Returns a text such as `release 4f2a9c1d03be (commit 3f9c2a7)`. */
+/** Formats a release for messages, for example `release 4f2a9c1d03be (commit 3f9c2a7)`. */
 export function releaseText({ release, commit }: ReleaseRef): string {
   return shell`release ${releaseNameOf(release)}` + ifKnown` (commit ${commit})`
 }
@@ -358,7 +367,10 @@ function rangesText(ranges: readonly Requirement[]): string {
   return joinNames([...new Set(ranges.map(({ from, range }) => `"${range}" in ${from}`))])
 }
 
-/** `wanted` fits all declarations of the language. */
+/**
+ * A declared language version that conflicts with the version in use. `wanted` is a range that
+ * satisfies all declarations of that language.
+ */
 type Contradiction = Declaration & { wanted: string; found?: string; written?: string }
 
 function contradictionText({ from, language, range, wanted, found, written }: Contradiction): string {

@@ -1,4 +1,7 @@
-/** Makes the hosts one cluster, with the programs and the roles that the application needs. It stops no service. */
+/**
+ * Plans the steps that join the hosts into one cluster, with the programs and roles that the
+ * application needs. None of these steps stops a service.
+ */
 import { NO_VOLUMES } from '../../replicas/applications/index.ts'
 import { formatAddress } from '../../base/tools/index.ts'
 import { GOSSIP_PORT } from '../../init/index.ts'
@@ -20,12 +23,15 @@ import {
 } from './site.ts'
 import type { Findings } from './steps.ts'
 
-/** A host has so many others in its `cluster.join`. */
+/** The maximum number of other hosts in a host's `cluster.join`. */
 const JOIN_COUNT = 3
-/** The folder that `muster init` gives to an agent. */
+/** The state directory that `muster init` configures for a new agent. */
 export const NEW_STATE_DIR = '/var/lib/muster'
 
-/** @returns all hosts, as they will be after these steps */
+/**
+ * Plans the installations, the network, the roles and the joining of new hosts.
+ * @returns all hosts, as they will be after these steps
+ */
 export function* planSetup(site: Site): Findings<Member[]> {
   const { hosts, members, intent, application } = site
   if (intent.skipped.length > 0 && members.length === 0) yield { code: 'founding-with-skip' }
@@ -57,12 +63,12 @@ export function* planSetup(site: Site): Findings<Member[]> {
   })
 }
 
-/** Returns the folder that a host probably has if its agent cannot say so. */
+/** Guesses the state directory of a host whose agent can't report it. */
 export function usualStateDirOf({ witnesses }: Pick<Site, 'witnesses'>): string {
   return witnesses[0]?.agent.stateDir ?? NEW_STATE_DIR
 }
 
-/** Returns the agent of a host that has just joined. */
+/** Returns the agent state that a host is expected to have right after it joins. */
 export function newAgent(application: string, node: string, ip = '0.0.0.0'): Agent {
   return {
     application: { name: application, complete: [], offers: [], isOutdated: false },
@@ -89,7 +95,10 @@ export function newAgent(application: string, node: string, ip = '0.0.0.0'): Age
   }
 }
 
-/** Replaces each join list that has only lost hosts. Its agent would wait for them after each start, and call itself alone. */
+/**
+ * Plans a new join list for each host whose list contains only lost hosts. Otherwise its agent would
+ * wait for those hosts after every start, and report that it is alone.
+ */
 function* planJoinLists(
   site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
 ): Findings {
@@ -99,7 +108,11 @@ function* planJoinLists(
       yield { kind: 'renew-join', host, input: { join: joinListFor(site, host) } }
 }
 
-/** Makes the running hosts balancers that should be, and gives all of them one key. @returns that key, if it is needed */
+/**
+ * Promotes the running hosts that should be load balancers, and gives all load balancers the same
+ * balancer key.
+ * @returns the balancer key, or undefined if no existing key is needed or available
+ */
 function* planPromotions(
   site: Pick<Site, 'facts' | 'application' | 'hosts' | 'members' | 'named'>,
 ): Findings<string | undefined> {
@@ -118,7 +131,9 @@ function* planPromotions(
   return input.balancerKey
 }
 
-/** @returns undefined if no balancer is left, so that a new key is needed */
+/**
+ * Returns the existing balancer key, or undefined if no load balancer is left and a new key is needed.
+ */
 function* findBalancerKey({
   hosts,
   members,
@@ -132,7 +147,11 @@ function* findBalancerKey({
   return holder?.agent.balancerKey
 }
 
-/** The keys pass from a member through this process's memory. @returns the name of each new member */
+/**
+ * Plans the steps that add the new hosts to the cluster. The keys come from an existing member, and are
+ * only held in memory on the user's machine.
+ * @returns the node name of each new member
+ */
 function* planJoins(
   site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
   ips: ReadonlyMap<HostFacts, string | undefined>,
@@ -167,7 +186,10 @@ function* planJoins(
   return names
 }
 
-/** The balancers come first, so that one of them sees a new host at once. */
+/**
+ * Returns the addresses for a host's `cluster.join`. Load balancers come first, so that one of them
+ * sees a new host immediately.
+ */
 function joinListFor({ members }: Pick<Site, 'members'>, host: string): string[] {
   return members
     .filter(({ label }) => label !== host)
@@ -176,7 +198,10 @@ function joinListFor({ members }: Pick<Site, 'members'>, host: string): string[]
     .map(({ agent }) => formatAddress(agent))
 }
 
-/** A reinstalled host keeps its name. @param given the names of the other new hosts */
+/**
+ * Chooses a unique node name for a new host. A reinstalled host keeps its previous name.
+ * @param given the names already assigned to the other new hosts
+ */
 function nameFor(
   site: Pick<Site, 'application' | 'members' | 'witnesses'>,
   host: HostFacts,

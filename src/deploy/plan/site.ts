@@ -1,4 +1,4 @@
-/** The facts that all rules of one plan share. */
+/** Defines `Site`, the view of the application and its hosts that all planning rules share. */
 import { type ApplicationSpec, labelOf, type PlacedHost } from '../../application/index.ts'
 import { balancersOf, findFormerBalancers, isRunningBalancer } from './balancers.ts'
 import { type Facts, type HostFacts, type Intent, ipsOf, type Member, membersOf } from './facts.ts'
@@ -12,22 +12,26 @@ export interface Site {
   readonly application: ApplicationSpec
   readonly hosts: readonly HostFacts[]
   readonly members: readonly Member[]
-  /** The members whose word about other hosts counts: the balancers. If none has a release any more, all members. */
+  /**
+   * The members whose reports about other hosts are trusted. These are the load balancers, or all
+   * members if no load balancer has a release.
+   */
   readonly witnesses: readonly Member[]
-  /** The destinations of the hosts that the application wants as balancers. */
+  /** The SSH destinations of the hosts that the application designates as load balancers. */
   readonly named: readonly string[]
   readonly history: History
   readonly volumes: readonly KnownVolume[]
   /** The steps that this command has completed. */
   readonly done: readonly Step[]
-  /** Empty until `findTransfers` has run. */
+  /** The transfers of volume contents that the plan needs. Empty until `findTransfers` has run. */
   readonly transfers: readonly Transfer[]
 }
 
 export function siteOf(intent: Intent, facts: Facts, done: readonly Step[] = []): Site {
   const { application } = intent
   const { hosts } = facts
-  // A rollback and a restore have nothing to do on a host that no deploy has reached.
+  // A rollback or restore ignores hosts that have never received a deploy, unless they are load
+  // balancers.
   const needsRelease = intent.kind === 'rollback' || intent.kind === 'restore'
   const members = membersOf(hosts).filter(
     ({ agent }) => !needsRelease || agent.isBalancer || agent.application.complete.length > 0,
@@ -35,7 +39,8 @@ export function siteOf(intent: Intent, facts: Facts, done: readonly Step[] = [])
   const balancers = members.filter(({ agent }) => agent.isBalancer && agent.applications.length > 0)
   const witnesses = balancers.length > 0 ? balancers : members
   const history = new History(members, application)
-  // Only a deploy changes the roles, and it asks first if the order of `hosts` has changed them.
+  // Other commands keep the current load balancers. Only a deploy changes roles, and it asks first if
+  // the change results from reordering `hosts`.
   const keepsRoles = intent.kind !== 'deploy' && application.balancers === undefined
   const former = keepsRoles ? findFormerBalancers(history, members, application) : undefined
   const named = former ?? balancersOf(application)
@@ -54,7 +59,11 @@ export function siteOf(intent: Intent, facts: Facts, done: readonly Step[] = [])
   }
 }
 
-/** A host that is a balancer always gets the pools. Otherwise it would answer the application's requests with errors. */
+/**
+ * Returns true if a host will be a load balancer for this application. That includes every running load
+ * balancer, because without the application's pools it would respond to the application's requests with
+ * errors.
+ */
 export function willBalance({ named }: Pick<Site, 'named'>, host: HostFacts): boolean {
   return isRunningBalancer(host) || named.includes(host.destination)
 }
@@ -63,7 +72,10 @@ export function newHostsOf({ hosts }: Pick<Site, 'hosts'>): HostFacts[] {
   return hosts.filter(({ muster }) => muster?.agent === undefined)
 }
 
-/** Returns the addresses that the active release has for a host, or else those of the other applications. */
+/**
+ * Returns the IP addresses that the active release records for a host. If there are none, it returns
+ * those that the other applications record.
+ */
 export function releasedIpsOf(
   { witnesses, application }: Pick<Site, 'application' | 'witnesses'>,
   label: string,
@@ -78,7 +90,10 @@ export function releasedIpsOf(
   return own.length > 0 ? own : others.flatMap(({ hosts }) => hosts[label] ?? [])
 }
 
-/** Returns all hosts of the file. A skipped one keeps its address, so that its pools still allow it when it comes back. */
+/**
+ * Returns every host in `muster.yaml` with its address and role. A skipped host keeps its recorded
+ * address, so that the pools still accept it when it comes back.
+ */
 export function placedOf(
   site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named'>,
 ): PlacedHost[] {
@@ -101,12 +116,15 @@ export function placedOf(
   })
 }
 
-/** Returns the addresses of the hosts of the active release. */
+/** Returns the IP addresses of the active release's hosts. */
 export function formerIpsOf({ witnesses }: Pick<Site, 'witnesses'>): string[] {
   return [...new Set(witnesses.flatMap(({ agent }) => Object.values(agent.releases[0]?.hosts ?? {})))]
 }
 
-/** Returns the addresses of the hosts that the active release has, and the file has not. */
+/**
+ * Returns the IP addresses of the hosts that are in the active release but no longer in `muster.yaml`.
+ * The list is empty if any host is skipped.
+ */
 export function droppedIpsOf(
   site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
 ): string[] {

@@ -1,4 +1,4 @@
-/** Chooses the snapshot that a restore takes, and those that a deploy pins. */
+/** Chooses the snapshot that a restore uses, and the snapshots that a deploy pins. */
 import { isSameVolume, type VolumeUse } from '../../replicas/applications/index.ts'
 import {
   byNewest,
@@ -17,16 +17,22 @@ import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
 
 export interface Place {
-  /** The volume that has the data today. */
+  /** The copy of the volume that currently holds the data. */
   readonly former: KnownVolume | undefined
-  /** True if other hosts have their own volumes with that name. */
+  /** True if other hosts have separate volumes with the same name. */
   readonly isShared: boolean
 }
 
-/** A refusal lists at most this many snapshots. Retention keeps about 100 of a volume. */
+/**
+ * The maximum number of snapshots that a refusal lists. The retention policy keeps about 100 per
+ * volume.
+ */
 const CANDIDATES_MAX = 500
 
-/** Returns the snapshots that `--snapshot` names. An ID that fits none, or several, gives nothing. */
+/**
+ * Returns the snapshots selected with `--snapshot`. An ID prefix that matches no snapshot, or more than
+ * one, is ignored.
+ */
 export function namedSnapshotsOf(
   site: Pick<Site, 'facts' | 'members'>,
   { snapshots }: Restore,
@@ -36,7 +42,11 @@ export function namedSnapshotsOf(
     .flatMap(matches => (matches.length === 1 ? matches : []))
 }
 
-/** @param next the volumes of the next release */
+/**
+ * Refuses a `--snapshot` ID that is unknown, ambiguous or for an unused volume, and refuses two
+ * snapshots for the same volume.
+ * @param next the volumes of the next release
+ */
 export function* checkNamedSnapshots(
   site: Pick<Site, 'facts' | 'members'>,
   restore: Restore,
@@ -63,7 +73,10 @@ export function* checkNamedSnapshots(
   }
 }
 
-/** Returns the token with which the operator agrees to replace a volume's contents. @param source a snapshot's ID, or a kind of source */
+/**
+ * Returns the token with which the operator agrees to replace a volume's contents.
+ * @param source the ID of a snapshot, or the kind of any other source
+ */
 export function replacementToken(
   site: Pick<Site, 'intent' | 'history'>,
   use: VolumeUse,
@@ -75,8 +88,9 @@ export function replacementToken(
 }
 
 /**
- * Lets the operator choose a snapshot for a volume whose host is gone, or that no host knows. Muster never chooses,
- * because whoever can write to the bucket can plant a snapshot there, and nothing is left that could tell it from the real ones.
+ * Asks the operator to choose a snapshot for a volume whose host is gone, or that no host has a record
+ * of. Muster never chooses by itself, because anyone who can write to the bucket could plant a
+ * snapshot, and no record is left to distinguish it from the real ones.
  */
 export function* offerSnapshots(
   site: Pick<Site, 'intent' | 'facts' | 'members' | 'history' | 'volumes'>,
@@ -92,8 +106,9 @@ export function* offerSnapshots(
   }))
   const chosen = choices.find(({ token }) => isAccepted(site, token))
   if (chosen !== undefined || all.length === 0) return chosen?.snapshot
-  // If a host remembers the volume, leaving it behind has a refusal of its own.
-  // Otherwise all hosts are new, and only the latest snapshot tells this occasion from the very first deploy.
+  // If a host has a record of the volume, reuse the token of the `volume-left` refusal. Otherwise all
+  // hosts are new, so the token includes the latest snapshot's ID, which is all that distinguishes this
+  // deploy from the very first one.
   const { token } = former
     ? aboutVolume(site, 'volume-left', former)
     : aboutVolume(site, 'volume-has-backup', { ...use, generation: 0 }, all[0]?.id)
@@ -108,7 +123,10 @@ export function* offerSnapshots(
   return undefined
 }
 
-/** Returns the snapshot that the operator has named or accepted for a volume, or else its latest one. */
+/**
+ * Returns the snapshot that the operator selected or accepted for a volume, or by default the volume's
+ * latest snapshot.
+ */
 export function chooseSnapshot(
   site: Pick<Site, 'intent' | 'facts' | 'members' | 'history' | 'volumes'>,
   restore: Restore,
@@ -118,7 +136,8 @@ export function chooseSnapshot(
   const { former } = place
   const { all, trusted } = listOwn(site, use, place)
   const ids = namedSnapshotsOf(site, restore).map(({ id }) => id)
-  // A newer snapshot can arrive after the operator has seen this one.
+  // Prefer the snapshot that the operator accepted, because a newer one may have arrived since they
+  // were asked.
   const named =
     all.find(({ id }) => ids.includes(id)) ??
     all.find(({ id }) => isAccepted(site, replacementToken(site, use, former, id)))
@@ -133,7 +152,10 @@ export function chooseSnapshot(
   return latestBefore(site, candidates.length > 0 ? candidates : countsAmong(all), restore.timeMs)
 }
 
-/** Returns the last snapshot of each volume whose present generation ends by a loss, a restore, an import or an abandonment. */
+/**
+ * Returns the IDs of the snapshots to pin: the latest snapshot of each volume whose current contents
+ * were lost, or are about to be abandoned or replaced by a restore or an import.
+ */
 export function snapshotsToPin(
   site: Pick<Site, 'facts' | 'members' | 'volumes' | 'transfers'>,
   next: readonly Volume[],
@@ -164,7 +186,10 @@ export function nowOf({ members }: Pick<Site, 'members'>): number {
   return Math.max(...members.map(({ agent }) => agent.wallMs))
 }
 
-/** A plain host could invent a snapshot, or claim the ID of a real one. So its word counts only for what no other place has. */
+/**
+ * Lists a volume's snapshots, both the trusted ones and all of them. An untrusted host could invent a
+ * snapshot or reuse a real snapshot's ID, so its entries only count for IDs that no trusted source has.
+ */
 function listOwn(
   site: Pick<Site, 'intent' | 'facts' | 'members'>,
   use: VolumeUse,
@@ -186,7 +211,12 @@ function matchesOf(site: Pick<Site, 'facts' | 'members'>, prefix: string): Liste
   return listAll(site, site.members, '').filter(({ id }) => id.startsWith(prefix))
 }
 
-/** @param preferred the host that gets the data. Its own copies need no transfer, and it reads the bucket */
+/**
+ * Lists the snapshots on the given members and in `backup.repository`, merging the copies of each
+ * snapshot.
+ * @param preferred the host that will receive the data. Its own copies come first because they need no
+ *   transfer, and it is the host that reads from the bucket.
+ */
 function listAll(
   { facts }: Pick<Site, 'facts'>,
   members: readonly Member[],
@@ -203,7 +233,10 @@ function listAll(
   ])
 }
 
-/** A volume's host keeps its own latest snapshot, so anything later that only the bucket has is not from that host. */
+/**
+ * Removes snapshots that may have been planted in the bucket. A volume's host always keeps its own
+ * latest snapshot, so a newer snapshot that exists only in the bucket can't have come from that host.
+ */
 function withoutPlanted(
   all: readonly ListedSnapshot[],
   former: KnownVolume | undefined,
@@ -218,7 +251,10 @@ function withoutPlanted(
   )
 }
 
-/** A snapshot counts for `--time` only if no earlier one is from after that time, so a false date can't move it back. */
+/**
+ * Returns the latest snapshot taken at or before `timeMs`. A snapshot is skipped if an earlier one of
+ * the same generation is dated after that time, so that a backdated snapshot can't be selected.
+ */
 function latestBefore(
   site: Pick<Site, 'members'>,
   all: readonly ListedSnapshot[],

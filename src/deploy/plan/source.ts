@@ -1,4 +1,4 @@
-/** The rules about the code and the secrets that a deploy sends. */
+/** The rules about the code and secrets that a deploy sends. */
 import { posix } from 'node:path'
 import { groupBy, hostOf } from '../../base/tools/index.ts'
 import { leavesOf, programsIn } from '../../config/index.ts'
@@ -11,7 +11,10 @@ import type { Findings } from './steps.ts'
 import { activeDeployOn } from './switch.ts'
 import { domainsIn } from './targets.ts'
 
-/** Needs no host. */
+/**
+ * Checks the source files, hooks and environment variables. These checks work even if no host is
+ * reachable.
+ */
 export function* checkSource(
   { application, members }: Pick<Site, 'application' | 'members'>,
   { source, unset }: DeployIntent,
@@ -20,12 +23,13 @@ export function* checkSource(
   if (source.lfsPointers.length > 0) yield { code: 'lfs-pointers', paths: source.lfsPointers }
   for (const { setting, path, isExecutable, readsAction } of source.hooks) {
     if (!isExecutable) yield { code: 'hook-not-executable', setting, path }
-    // Such a hook would move the visitors in each check, and on each backup.
+    // A hook that ignores `MUSTER_ACTION` would move the traffic on every check, and on every standby.
     if (setting === 'balancer.failover.hook' && !readsAction)
       yield { code: 'hook-ignores-action', setting, path }
   }
   for (const { setting, program } of programsIn(application.sections, FileSchema)) {
-    // A file such as `bin/node` does not stand for the host's `node`.
+    // Match by base name only if the program has a file extension, so that `bin/node` isn't mistaken
+    // for the host's `node`.
     const isMeant = (path: string) =>
       path === program || (program.includes('.') && posix.basename(path) === program)
     const path = program.includes('/') ? undefined : source.files.find(isMeant)
@@ -42,7 +46,10 @@ export function* checkSource(
   }
 }
 
-/** Says where the running release has a setting. */
+/**
+ * Tells where the user can find a setting's value in the running release: either in a file on a host,
+ * or in a service's environment variable. Returns undefined if the value isn't available.
+ */
 function runningValueOf(members: readonly Member[], setting: readonly string[]) {
   const [section, service = '', key, name = ''] = setting
   const { label: host = '', agent } = members.find(isRunningBalancer) ?? members[0] ?? {}
@@ -54,14 +61,18 @@ function runningValueOf(members: readonly Member[], setting: readonly string[]) 
   return isSet ? { service, name } : undefined
 }
 
-/** Stops a deploy that would replace another repository's application, undo a teammate's commit, or undo a rollback. */
+/**
+ * Refuses a deploy that would replace another repository's application, undo a teammate's commit, or
+ * undo a rollback.
+ */
 export function* checkRunningCode(
   { members, application, facts, history }: Pick<Site, 'facts' | 'application' | 'members' | 'history'>,
   intent: DeployIntent,
 ): Findings {
   const { commit, user } = activeDeployOn(members) ?? {}
   if (user === undefined) return
-  // Many folders have a name such as `app`.
+  // A generated name comes from the directory, and names such as `app` are common, so the running
+  // application may be a different one.
   if (intent.isFirst) return yield { code: 'name-in-use' }
   if (!intent.isForced) yield* history.checkCode(intent.source.digest, intent.source.commit)
   const { runningCommit } = facts
@@ -71,7 +82,9 @@ export function* checkRunningCode(
   const isKnown = runningCommit === 'newer' || runningCommit === 'diverged'
   if (!isKnown && domain !== undefined && ![domain, ...others].some(name => ours.includes(name)))
     yield { code: 'other-application', commit, domain }
-  // A rebase diverges, and so does each branch on staging. A shallow clone knows no earlier commit.
+  // Divergence only causes a warning, because it is normal after a rebase, or when branches are
+  // deployed to staging. A shallow clone lacks earlier commits, so it is only refused if the release
+  // history shows that its commit is older.
   else if (runningCommit === 'diverged') yield { code: 'commit-diverged', commit, user }
   else if (
     !intent.isForced &&
@@ -80,7 +93,10 @@ export function* checkRunningCode(
     yield { code: 'commit-missing', commit, user }
 }
 
-/** An old `.env.muster` would put a secret back that a teammate has changed. */
+/**
+ * Reports the secrets that a deploy changes, and refuses to revert one to an earlier value. An outdated
+ * `.env.muster` would otherwise undo a teammate's change.
+ */
 export function* checkSecrets({
   application,
   history,

@@ -1,21 +1,22 @@
-/** Cuts the dump of a whole server into one file for each database. Pure. */
+/** Splits the dump of a whole database server into one file per database. This file does no I/O. */
 
-/** The comments with which `pg_dumpall` and `mysqldump` begin a database. */
+/** Matches the comment with which `pg_dumpall` or `mysqldump` starts each database. */
 const DATABASE = /^-- (?:Database "(.*)" dump|Current Database: `(.*)`)\n$/
 const LINE_BYTES_MAX = 2 ** 16
 const FILES_MAX = 9_999
 
 /**
- * Yields the text unchanged, each part with the name of its file, such as `0002-shop.sql`. So the files, joined in the
- * order of their names, are the dump again. `0000-server.sql` has the roles or accounts. A MySQL database with views
- * gets a second file, because `mysqldump` creates those last.
+ * Yields the dump unchanged in pieces, each with the name of the file that it belongs in, such as
+ * `0002-shop.sql`. Concatenating the files in name order reproduces the dump. `0000-server.sql`
+ * contains the roles or accounts. A MySQL database with views gets a second file, because `mysqldump`
+ * creates views last.
  */
 export async function* splitDump(
   chunks: AsyncIterable<Buffer> | Iterable<Buffer>,
 ): AsyncGenerator<{ readonly name: string; readonly text: Buffer }> {
   let name = '0000-server.sql'
   let count = 0
-  /** True among the rows of a COPY statement, where any text can begin a line. */
+  /** True inside the data rows of a COPY statement, where a line can contain any text. */
   let isInRows = false
   let isAtLineStart = true
   let rest: Buffer = Buffer.alloc(0)
@@ -38,7 +39,8 @@ export async function* splitDump(
       const database = (match[1] ?? match[2] ?? '').replace(/[^\w.-]/g, '_').slice(0, 64)
       name = `${String(++count).padStart(4, '0')}-${database}.sql`
     }
-    // The beginning of a line waits for its end, unless it is too long to be one that matters.
+    // Hold back an incomplete line until the next chunk, unless it is already too long to be a database
+    // header or a COPY statement.
     const isLong = data.length - start > LINE_BYTES_MAX
     if (isLong) isAtLineStart = false
     rest = data.subarray(isLong ? data.length : start)

@@ -1,4 +1,6 @@
-/** The words for the steps of a plan, and for the events of a switch. */
+/**
+ * The messages that describe the steps of a plan, and the events during the switch to a new release.
+ */
 import { runtimeOf } from '../../application/index.ts'
 import {
   formatCount,
@@ -16,7 +18,7 @@ import type { Change } from './changes.ts'
 import type { Step } from './steps.ts'
 import { transferText } from './transfer.ts'
 
-/** Says what a step will do. */
+/** Describes what a step will do. */
 export function stepText(step: Step): string {
   switch (step.kind) {
     case 'install':
@@ -127,7 +129,10 @@ export function preDeployLines(event: PreDeployEvent): string[] {
   }
 }
 
-/** Says which requests have tested a release, and which could not. */
+/**
+ * Returns the lines that report the canary check: which requests tested the release, and what couldn't
+ * be tested.
+ */
 export function judgedLines({ domains, traffic, requests, errors }: Judged): string[] {
   const ofDomains = [
     ...groupBy(domains, ({ name, status }) => `${status} ${splitDomain(name).path}`).values(),

@@ -1,4 +1,4 @@
-/** The output of the planner. All of it is plain data. */
+/** The planner's output. All of it is plain data. */
 import type { Deploy, DockerBuild } from '../../replicas/applications/schema.ts'
 import type { BackupSettings } from '../../replicas/backups/schema.ts'
 import type { RequestFor } from '../protocol/operations.ts'
@@ -10,32 +10,41 @@ import type { Transfer } from './transfer.ts'
 export type { Transfer, TransferSource } from './transfer.ts'
 
 export interface Plan {
-  /** In the order in which they run. Empty if there is a refusal, or if nothing is to do. */
+  /**
+   * The steps, in the order in which they run. Empty if the plan has a refusal, or if there is nothing
+   * to do.
+   */
   readonly steps: readonly Step[]
   readonly refusals: readonly Refusal[]
   readonly notes: readonly Note[]
-  /** The facts that are known only after some of the steps. */
+  /** The things that can't be determined until some of the steps have run. */
   readonly later: readonly Later[]
-  /** Undefined if the facts do not tell it yet. */
+  /** The release that the plan leads to. Undefined if it can't be determined yet. */
   readonly goal: Goal | undefined
 }
 
-/** The steps of one command so far. The hosts can't report that a step has failed, or that it had no effect. */
+/**
+ * The steps that a command has run so far. The command has to track them itself, because observing the
+ * hosts doesn't reveal that a step failed or had no effect.
+ */
 export interface Journal {
   readonly done: Step[]
   /** The steps that are running, or that threw an error. */
   unfinished: readonly Step[]
 }
 
-/** Each rule of the planner yields what it finds. */
+/** The return type of a planning rule: a generator that yields steps, refusals and notes. */
 export type Findings<Result = void> = Generator<Step | Refusal | Note | Later, Result>
 
 /**
- * The `input` of a step is never printed, because it can have secrets. It is complete when all steps before it have
- * run, and the hosts were asked again.
+ * One change that a plan makes. A step's `input` is never printed, because it can contain secrets. The
+ * input is only complete once all earlier steps have run and the hosts have been observed again.
  */
 export type Step =
-  /** `muster` is a version. With `isUpgrade`, a running agent hands over. */
+  /**
+   * Installs packages, and Muster itself if `muster` holds a version. If `isUpgrade` is true, the
+   * running agent hands over to the new version.
+   */
   | {
       kind: 'install'
       host: string
@@ -47,7 +56,10 @@ export type Step =
   | { kind: 'tunnel'; host: string; peers: string[]; input: Tunnel }
   | { kind: 'renew-join'; host: string; input: RequestFor<'setJoinList'> }
   | { kind: 'promote'; host: string; wasBalancer: boolean; input: RequestFor<'promote'> }
-  /** The first balancer makes the keys, so `first-balancer` comes before each `join`. */
+  /**
+   * Starts the agent on a new host. The first load balancer generates the keys, so `first-balancer`
+   * runs before any `join`.
+   */
   | {
       kind: 'first-balancer' | 'join'
       host: string
@@ -56,18 +68,24 @@ export type Step =
       input: RequestFor<'init'>
     }
   | { kind: 'public-ips'; host: string; ips: string[]; input: RequestFor<'setPublicIps'> }
-  /** Brings another application. Its input is undefined until the host is set up. */
+  /**
+   * Copies another application of the cluster to this host. `input` is undefined until the host is set
+   * up.
+   */
   | { kind: 'copy'; host: string; application: string; input: Copy | undefined }
-  /** Its `databases` do not run yet, so they start for the time of the build. */
+  /**
+   * Runs the build commands. `databases` lists the databases that aren't running yet, and are started
+   * for the duration of the build.
+   */
   | {
       kind: 'build'
       host: string
       databases: string[]
       input: { build: Build; databases: readonly BuildDatabases[] }
     }
-  /** Takes the static sites out of a build that other hosts need whole. */
+  /** Extracts the static sites from a build whose complete output other hosts need. */
   | { kind: 'take-site'; host: string; input: Build }
-  /** It runs on this computer. */
+  /** Builds a Docker image on the user's machine. */
   | {
       kind: 'build-image'
       service: string
@@ -75,38 +93,56 @@ export type Step =
       input: DockerBuild & { prefix: string; isClean: boolean }
     }
   | { kind: 'store'; host: string; changes: Change[]; input: Delivery }
-  /** With `checks`, it tries `backup.repository`. */
+  /**
+   * Updates the host's backup settings. If `checks` is true, it first tests access to
+   * `backup.repository`.
+   */
   | { kind: 'backups'; host: string; checks: boolean; input: Omit<RequestFor<'setBackups'>, 'checks'> }
-  /** Prepares the transfers while the application runs, and stages the `early` ones. `fences` has the skipped hosts whose writers it stops. */
+  /**
+   * Prepares the transfers while the application is still running, and stages those listed in `early`.
+   * `fences` lists the skipped hosts on which the application is stopped, so that it can't write there.
+   */
   | {
       kind: 'stage'
       transfers: readonly Transfer[]
       fences: readonly string[]
       input: Staging & { early: readonly Transfer[]; stateDir: string }
     }
-  /** Stops the application, and sets its written files aside, except on the hosts in `moving`, where some go into a volume. */
+  /**
+   * Stops the application, and sets aside the files that it wrote outside its volumes. The hosts in
+   * `moving` keep those files for now, because some are about to be moved into a volume.
+   */
   | {
       kind: 'stop'
       hosts: string[]
       isClean: boolean
       moving: readonly string[]
-      /** The deploy that starts again if a later step fails. */
+      /** The deploy whose release is restarted if a later step fails. */
       startsAgain: Deploy | undefined
       input: Stop & Pick<RequestFor<'vacate'>, 'named'>
     }
-  /** Stages the transfers whose source is live data. */
+  /**
+   * Stages the transfers that read live data, and therefore have to wait until the application has
+   * stopped.
+   */
   | { kind: 'stage-stopped'; transfers: readonly Transfer[]; input: Staging }
-  /** Commits the staged contents. Its input is a second stop, which records the new generations. */
+  /**
+   * Commits the staged contents. `input` describes a second stop of the application, whose purpose is
+   * to record the volumes' new generations.
+   */
   | {
       kind: 'swap'
       transfers: readonly Transfer[]
       input: Stop & Pick<RequestFor<'commit'>, 'release' | 'stop'>
     }
   | { kind: 'switch'; hosts: string[]; input: Switch }
-  /** These come last, once all hosts have the release. `revoke` takes the credentials of `backup.repository` away. */
+  /**
+   * `demote` removes a host's load balancer role, and `revoke` removes its credentials for
+   * `backup.repository`. Both run last, once all hosts have the release.
+   */
   | { kind: 'demote'; host: string }
   | { kind: 'revoke'; host: string; input: BackupSettings }
-  /** Takes a pinned snapshot of a copy that the operator has decided against. */
+  /** Takes a pinned snapshot of a diverged copy that the operator didn't choose. */
   | { kind: 'keep-copy'; host: string; volume: string; generation: number }
 export type StepOf<Kind extends Step['kind']> = Step & { kind: Kind }
 
@@ -122,7 +158,7 @@ export interface BuildDatabases {
   readonly request: RequestFor<'startDatabases'>
 }
 
-/** One host's part of a release. It gets the trees that it lacks. */
+/** The part of a release that is sent to one host. The host also receives any trees that it lacks. */
 export type Delivery = RequestFor<'store'> & RequestFor<'prepare'>
 
 export type Stop = Switch & { readonly deliveries: readonly (Delivery & { host: string })[] }
@@ -130,49 +166,52 @@ export type Stop = Switch & { readonly deliveries: readonly (Delivery & { host: 
 export interface Copy {
   readonly packages: readonly string[]
   readonly delivery: Delivery
-  /** Undefined if the host has that deploy already. */
+  /** Undefined if the host already has this deploy. */
   readonly offer: RequestFor<'offer'> | undefined
 }
 
 export interface Switch {
   readonly offer: RequestFor<'offer'>
-  /** The hosts that need the offer. */
+  /** The hosts that don't have the offer yet. */
   readonly behind: readonly string[]
-  /** The host whose agent runs the job. Undefined if the release is active already, and some hosts only catch up. */
+  /**
+   * The host whose agent runs the deploy job. Undefined if the release is already active, and some
+   * hosts only need to catch up.
+   */
   readonly job: string | undefined
   readonly skipsPreDeploy?: boolean
   readonly hosts: readonly { label: string; node: string; services: readonly string[] }[]
 }
 
-/** The release that all hosts run in the end. */
+/** The release that all hosts will be running once the plan is complete. */
 export interface Goal {
   readonly id: string
   readonly commit: string | undefined
-  /** The newest complete deploy before this plan. */
+  /** The latest deploy that was completed before this plan. */
   readonly former: Deploy | undefined
-  /** Undefined if none of the application's balancers answers. */
+  /** Undefined if none of the application's load balancers responded. */
   readonly entrance: Entrance | undefined
 }
 
-/** Says where visitors reach the application. */
+/** The addresses, ports and domains at which clients reach the application. */
 export interface Entrance {
-  /** Their labels, and their addresses for visitors. */
+  /** The label and public IP addresses of each load balancer. */
   readonly balancers: readonly { readonly host: string; readonly ips: readonly string[] }[]
   readonly ip: string
   readonly httpPort: number
   readonly httpsPort: number
   readonly domains: readonly string[]
   readonly areDomainsNew: boolean
-  /** True if the hook must first move a name. */
+  /** True if the failover hook has yet to point a domain at the load balancers. */
   readonly awaitsDns: boolean
 }
 
-/** True if a step runs only once all hosts have the release. */
+/** Returns true if a step only runs after all hosts have the release. */
 export function comesLast({ kind }: Step): boolean {
   return kind === 'demote' || kind === 'revoke' || kind === 'keep-copy'
 }
 
-/** Returns the part of a step that may be printed. */
+/** Returns a step without its `input`, so that it is safe to print. */
 export function withoutInput(step: Step): object {
   return { ...step, input: undefined }
 }

@@ -1,6 +1,7 @@
 /**
- * Plans the steps that need a stopped application. A volume is replaced only while nobody writes to it, and in a clean
- * start an intruder could otherwise reach the new release. The hosts report how far these steps have come.
+ * Plans the steps that require the application to be stopped. A volume can only be replaced while
+ * nothing writes to it. A clean deploy also stops the application, so that an intruder in the old
+ * release can't reach the new one. Progress through these steps is read from the hosts.
  */
 import { BALANCER_SECTIONS, saltedHash } from '../../application/index.ts'
 import { isSameVolume, namedPathsOf, withoutServices } from '../../replicas/applications/index.ts'
@@ -48,7 +49,8 @@ export function* planStop(
   if (isClean) yield { code: 'clean-keeps-data' }
   if (transfers.length === 0) return
 
-  // If the application has run since a copy was made, that copy lacks writes. So its ID has the number of the stop.
+  // The staging ID includes the deploy number of the stop. A copy from an earlier stop is therefore not
+  // reused, since it would lack the writes made after the application restarted.
   const stop = (isStopped && active?.number) || 0
   const lateId = stagingIdOf(late, stop)
   if (!isStaged(members, late, lateId))
@@ -62,7 +64,10 @@ export function* planStop(
   }
 }
 
-/** A command finishes the transfers that it has begun, and no others. Otherwise a new image could get a volume without its copy. */
+/**
+ * Refuses to continue if the required transfers differ from the ones that this command started.
+ * Otherwise a new image could run on a volume that was never copied.
+ */
 export function* checkTransfersUnchanged({
   transfers,
   done,
@@ -73,7 +78,10 @@ export function* checkTransfersUnchanged({
     yield { code: 'data-changed' }
 }
 
-/** True if a deploy is this command's stop, or its swap, which leaves the application stopped. */
+/**
+ * Returns true if a deploy is one that this command made to stop the application or to swap its
+ * volumes. Both leave the application stopped.
+ */
 export function isOwnStop(facts: Pick<Facts, 'fresh'>, deploy: Deploy | undefined): boolean {
   return deploy?.release.startsWith(stopIdOf(facts, undefined)) === true
 }
@@ -84,7 +92,10 @@ function isStaged(members: readonly Member[], transfers: readonly Transfer[], id
   )
 }
 
-/** A token stands for the snapshot or the archive, whose other fields can change while the command runs. */
+/**
+ * Computes an ID for a set of staged transfers. A snapshot or archive is identified by its token,
+ * because its other fields can change while the command runs.
+ */
 function stagingIdOf(transfers: readonly Transfer[], when: 'early' | number): string {
   const ways = transfers.map(each => [
     each.volume,
@@ -96,7 +107,10 @@ function stagingIdOf(transfers: readonly Transfer[], when: 'early' | number): st
   return saltedHash('staging', [when, ways]).slice(0, 16)
 }
 
-/** Returns the skipped hosts that SSH still reaches, and whose data is about to be replaced elsewhere. */
+/**
+ * Returns the hosts to fence: skipped hosts that are still reachable over SSH, and whose data is about
+ * to be replaced on another host.
+ */
 function findFences({
   transfers,
   members,
@@ -108,7 +122,7 @@ function findFences({
   )
 }
 
-/** True if the source is live data, whose writers must stop first. */
+/** Returns true if a transfer reads live data, so that the application has to stop first. */
 function needsStop({ source }: Transfer, fences: readonly string[]): boolean {
   if (source.kind === 'snapshot' || source.kind === 'archive') return false
   return !('from' in source && fences.includes(source.from))
@@ -126,7 +140,10 @@ function volumesAfterSwap(site: Pick<Site, 'volumes' | 'transfers'>, next: Targe
   ]
 }
 
-/** Returns the volumes that have the newest data. One that only a plain host knows counts only if the next release has it too. */
+/**
+ * Returns the volumes that hold the newest data. A volume that no load balancer has a record of is only
+ * included if the next release uses it too.
+ */
 function currentVolumesOf({ volumes }: Pick<Site, 'volumes'>, next: Target): Volume[] {
   return volumes
     .filter(({ isCurrent }) => isCurrent)
@@ -136,7 +153,10 @@ function currentVolumesOf({ volumes }: Pick<Site, 'volumes'>, next: Target): Vol
     .map(({ name, host, ip, generation, users }) => ({ name, host, ip, generation, users }))
 }
 
-/** True if the former image may not read a volume's new contents, or lacks the volume. A rollback must then keep the next release's databases. */
+/**
+ * Returns true if the old image may be unable to read a volume's new contents, or doesn't use the
+ * volume. In that case, a rollback must keep the next release's databases.
+ */
 function needsNextImage(
   site: Pick<Site, 'application' | 'members' | 'transfers'>,
   next: Target,
@@ -155,7 +175,9 @@ function needsNextImage(
       )
     case 'copy':
     case 'in-place':
-      return hasServer // no other image has run yet
+      // True only for a database server, the only kind of image that has run on the new contents so
+      // far.
+      return hasServer
     case 'written':
       return users.some(({ isDatabase }) => isDatabase)
     default:
@@ -163,7 +185,11 @@ function needsNextImage(
   }
 }
 
-/** Returns the switch to a release without services that keeps the running routes. @param volumes for a swap, which records them */
+/**
+ * Builds the switch that stops the application. It switches to a release that has no services but keeps
+ * the current routes.
+ * @param volumes the volumes to record if this stop is part of a swap
+ */
 function stopOf(
   { members, facts, intent }: Pick<Site, 'intent' | 'facts' | 'members'>,
   volumes: Volume[] | undefined,
@@ -172,7 +198,8 @@ function stopOf(
   const id = stopIdOf(facts, volumes)
   const partOf = ({ agent }: Member) => {
     const { hosts, settings: before } = agent.releases[0] ?? {}
-    // A former load balancer still has the routes in its last release.
+    // Drop the routes on a host that is no longer a load balancer, because its last release still
+    // contains them.
     const kept = Object.entries(withoutServices(before)).filter(
       ([key]) => agent.isBalancer || !BALANCER_SECTIONS.includes(key),
     )
@@ -194,7 +221,10 @@ function stopOf(
   return { ...stop, deliveries }
 }
 
-/** The ID of a swap begins with that of its command's stop. */
+/**
+ * Computes the release ID of a stop, or of a swap if `volumes` is given. A swap's ID begins with the ID
+ * of the same command's stop.
+ */
 function stopIdOf({ fresh: { salt } }: Pick<Facts, 'fresh'>, volumes: Volume[] | undefined): string {
   const digitsOf = (value: unknown) => saltedHash(salt, value).slice(0, 8)
   return EMPTY_RELEASE + digitsOf('stop') + (volumes ? digitsOf(volumes) : '')

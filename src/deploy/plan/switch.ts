@@ -1,34 +1,36 @@
-/** Decides which hosts lack a release, and which number its deploy gets. */
+/** Decides which hosts still need to switch to a release, and chooses the number of its deploy. */
 import { touchedDatabases } from '../../replicas/applications/index.ts'
 import { type Deploy, isPartial, type Release } from '../../replicas/applications/schema.ts'
 import type { Agent } from '../protocol/survey.ts'
 import { labelsOf } from './facts.ts'
 import type { Switch } from './steps.ts'
 
-/** The part of a member that these decisions need. */
+/** The fields of a `Member` that are needed to plan a switch. */
 export interface SwitchMember {
   readonly label: string
   readonly agent: Pick<Agent, 'node' | 'isBalancer' | 'wallMs' | 'application' | 'releases' | 'running'>
 }
 
-/** Returns undefined if all hosts run the release. */
+/** Plans the switch to a release. Returns undefined if all hosts are already running it. */
 export function switchFor<Host extends SwitchMember>(
   members: readonly Host[],
   offer: Omit<Switch['offer'], 'number'>,
   releaseOf: (host: Host) => Release,
 ): Switch | undefined {
   const active = activeDeployOn(members)
-  // A rollback and a failed deploy can leave a database that the active release does not have.
+  // After a rollback or a failed deploy, a running database may differ from the one in the active
+  // release.
   const hasOtherDatabase = (host: Host) => {
     const { running, application } = host.agent
     const isCurrent = !offer.keepsDatabases && application.complete[0]?.number === active?.number
     return isCurrent && running !== undefined && touchedDatabases(running, releaseOf(host)).length > 0
   }
-  // If the cluster names another deploy that is not older, only a new deploy makes the hosts current again.
+  // The release doesn't count as active if the shared state records another deploy that is at least as
+  // new. Only a new deploy can bring the hosts up to date in that case.
   const isActive =
     active?.release === offer.release &&
     !members.some(hasOtherDatabase) &&
-    // An interrupted restore has left its fence.
+    // A host can still be fenced after an interrupted restore, which also calls for a new deploy.
     !members.some(
       ({ agent: { application } }) =>
         application.isFenced && application.complete[0]?.number === active.number,
@@ -58,15 +60,19 @@ export function switchFor<Host extends SwitchMember>(
   }
 }
 
-/** Returns the newest complete deploy that a host has. The shared state could be forged. */
+/**
+ * Returns the newest completed deploy on any host. It ignores the shared state, because that could be
+ * forged.
+ */
 export function activeDeployOn(members: readonly SwitchMember[]): Deploy | undefined {
   const deploys = members.flatMap(({ agent }) => agent.application.complete[0] ?? [])
   return deploys.sort((a, b) => b.number - a.number)[0]
 }
 
 /**
- * Returns a number above all known ones. It is a time in seconds, so that it is also above those of hosts that aren't
- * asked. The lower median of the hosts' clocks counts, so that one clock that is far ahead doesn't.
+ * Returns a deploy number that is higher than all known ones. The number is based on the time in
+ * seconds, so that it also exceeds the numbers on hosts that weren't queried. It uses the lower median
+ * of the hosts' clocks, so that a single clock that is far ahead has no effect.
  */
 export function nextNumber(members: readonly SwitchMember[]): number {
   const clocks = members.flatMap(({ agent }) => agent.wallMs || []).sort((a, b) => a - b)

@@ -1,4 +1,7 @@
-/** Makes each host's part of a release from the release's origin. */
+/**
+ * Derives each host's part of a release from the release's `Origin`, the description that all hosts
+ * share.
+ */
 import {
   applicationFrom,
   type ApplicationSpec,
@@ -32,24 +35,36 @@ export interface Target {
   /** Undefined for a release without services. */
   readonly origin?: Origin
   readonly volumes: readonly Volume[]
-  /** True if it only loads data for a later build, and is never switched to. */
+  /**
+   * True for a temporary release that only loads data for a later build. The hosts never switch to it.
+   */
   readonly onlyLoads?: boolean
   readonly partOf: (host: Member) => { readonly release: Release; readonly assets: AssetsPlan[] }
 }
 
-/** One part of a release, for one kind of host. */
+/** A part of a release that is needed by one kind of host, and the hosts that need it. */
 export interface Need {
-  /** `code`, `app`, `site`, an image, files of settings, or secret files. */
+  /**
+   * The name of the part: `code`, `app`, `site`, an image, a service's settings files, or secret files.
+   */
   readonly part: string
-  /** Empty if the part fits all hosts. */
+  /**
+   * The kind of host that the part is built for (see `kindOf`). Empty if the part works on every host.
+   */
   readonly kind: string
   readonly hosts: readonly Member[]
 }
 
-/** An earlier release can have the assets in the other part. */
+/**
+ * Maps `app` to `site` and vice versa, because an earlier release may have its assets in the other of
+ * the two parts.
+ */
 const OTHER_PART: Readonly<Record<string, string>> = { app: 'site', site: 'app' }
 
-/** @param lacks the services that are left out */
+/**
+ * Builds the target release from its origin.
+ * @param lacks the names of the services to leave out
+ */
 export function targetOf(
   site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named' | 'history'>,
   name: string,
@@ -78,13 +93,15 @@ export function targetOf(
       .settings
     const known = withStandbys({ ...application, services })
     const standbyTrees = (releaseFor(known, place, placed, treeOf).trees ?? []).filter(
-      // An earlier release may have been built for other hosts.
+      // In a rollback or restore, only include the trees that the host already has, because the earlier
+      // release may have been built for other hosts.
       tree =>
         !own.trees?.includes(tree) &&
         tree !== '' &&
         (!keepsDatabases || host.agent.trees.includes(tree)),
     )
-    // Only a deploy asks before a host becomes a standby, so a rollback and a restore entrust no new one.
+    // A rollback or restore never sends a service's settings to a host that doesn't have them yet,
+    // because only a deploy asks before a host becomes a standby.
     const entrusted = withStandbys(application).services.filter(
       service =>
         service.hosts.includes(host.destination) &&
@@ -104,7 +121,8 @@ export function targetOf(
     }
     const assets = assetsOf({ ...application, services }, host.destination).map(
       ({ part, ...folder }) => {
-        // Only a clean start changes the salt, and it takes nothing of an earlier release.
+        // Take earlier assets only from releases with the same salt. A clean deploy changes the salt,
+        // and must not reuse anything from before.
         const earlier = site.history.releases
           .filter(past => past.isTrusted && past.origin.salt === origin.salt)
           .flatMap(
@@ -126,7 +144,7 @@ export function targetOf(
   }
 }
 
-/** Returns a release without services and pools. */
+/** Returns a target release that has no services and no pools. */
 export function emptyTarget(): Target {
   return {
     id: EMPTY_RELEASE,
@@ -158,7 +176,10 @@ export function hasTree({ members }: Pick<Site, 'members'>, tree: string | undef
   return members.some(({ agent }) => agent.trees.includes(tree ?? ''))
 }
 
-/** `planRelease` refuses a service whose address nobody knows. */
+/**
+ * Returns the application with its services' addresses filled in. An unknown address becomes an empty
+ * string, and `planRelease` refuses that case.
+ */
 export function withSiteAddresses(
   site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named'>,
   application: ApplicationSpec,
@@ -172,13 +193,20 @@ export function withSiteAddresses(
   )
 }
 
-/** Returns the domains that can be requested: all but wildcards below a name. */
+/**
+ * Returns the domains of a release to which a request can be sent, which excludes wildcards such as
+ * `*.example.com`.
+ */
 export function domainsIn(release: Release | null | undefined): string[] {
   const pools = Object.values(release?.settings.balancer?.pools ?? {})
   return pools.flatMap(({ domains = [] }) => domains).filter(name => !name.includes('*.'))
 }
 
-/** Says which hosts can share a part. A build can depend on the CPU, on the system's libraries, and on its own path. */
+/**
+ * Returns the "kind" of a host for a part: hosts of the same kind can share one build of that part. A
+ * build can depend on the CPU, the system's libraries and the path at which it ran. The result is empty
+ * if the part works on any host.
+ */
 export function kindOf(application: ApplicationSpec, part: string, { system, agent }: Member): string {
   if (dockerBuildOf(application, part) !== undefined) return system.cpu
   const isBuilt =
@@ -187,7 +215,10 @@ export function kindOf(application: ApplicationSpec, part: string, { system, age
   return isBuilt ? `${system.name} on ${system.cpu} in ${agent.stateDir}` : ''
 }
 
-/** Returns the last digits of a release's id. */
+/**
+ * Returns the suffix of a release's ID, which is a hash of where its services, volumes and load
+ * balancers are placed.
+ */
 function placementDigestOf(
   origin: Origin,
   placed: readonly PlacedHost[],

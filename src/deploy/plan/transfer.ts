@@ -1,34 +1,46 @@
-/** One volume's new contents, as data and as text. `transfers.ts` has the rules that find them. */
+/**
+ * Defines a transfer, which gives one volume new contents, and describes it to the user. The rules that
+ * decide on transfers are in `transfers.ts`.
+ */
 import { formatAge, formatBytes, joinNames } from '../../base/tools/index.ts'
 import type { Engine, MovedFiles } from '../../host/volumes/schema.ts'
 import { type Copy as SnapshotCopy, shortIdOf } from '../../replicas/backups/index.ts'
 import { timeText } from '../../replicas/cron/sentences.ts'
 
-/** The way of a volume's data to its next generation. */
+/** A replacement of a volume's contents, which starts the volume's next generation. */
 export interface Transfer {
   readonly volume: string
   readonly to: string
-  /** Undefined if no host remembers the volume. */
+  /** The host that had the volume until now. Undefined if no host has a record of the volume. */
   readonly formerHost: string | undefined
-  /** The generation of the contents that it replaces on `to`, or 0. */
+  /** The generation of the contents that are replaced on the host `to`, or 0 if there are none. */
   readonly replacedGeneration: number
   readonly source: TransferSource
-  /** The consent for a restore or an import. The volume's record gets it, which shows that this transfer is done. */
+  /**
+   * The consent token of a restore or an import. It is saved in the volume's record to mark this
+   * transfer as done.
+   */
   readonly token?: string | undefined
 }
 
 export type TransferSource =
-  /** The volume on another host, once its writers have stopped. */
+  /** The volume's files on another host, copied after the application has stopped writing to them. */
   | { kind: 'files'; from: string }
-  /** A dump of the volume, for another major version of PostgreSQL. */
+  /** A dump of the volume's database, for loading into a different major version of PostgreSQL. */
   | { kind: 'dump'; from: string; major: number }
-  /** The volume itself, for a new image. `in-place` tries the image without a copy. */
+  /**
+   * The volume's own contents, when the service changes to a new image. `copy` tries the image on a
+   * copy, and `in-place` tries it on the original.
+   */
   | { kind: 'copy' | 'in-place' }
-  /** The volume itself, with files that a replica wrote outside it. */
+  /** The volume's own contents, plus files that a replica wrote outside the volume. */
   | ({ kind: 'written' } & MovedFiles)
-  /** A path on the operator's machine. */
+  /** Files to import from a path on the user's machine. */
   | { kind: 'archive'; path: string; engine: Engine }
-  /** If one copy is damaged, the next one is tried. `image` wrote the files of a database. */
+  /**
+   * A snapshot from the backups. Its `copies` are tried in order, in case one is damaged. `image` is
+   * the image that wrote the files, if they belong to a database.
+   */
   | {
       kind: 'snapshot'
       id: string
@@ -39,7 +51,10 @@ export type TransferSource =
       copies: readonly SnapshotCopy[]
     }
 
-/** With `nowMs`, it also says how old the data is. */
+/**
+ * Describes a transfer to the user. If `nowMs` is given, the description includes the age of a
+ * snapshot.
+ */
 export function transferText(
   { volume, to, source }: Pick<Transfer, 'volume' | 'to' | 'source'>,
   nowMs?: number,

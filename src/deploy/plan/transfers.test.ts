@@ -1,4 +1,7 @@
-/** The database has run on the host b. The hosts a and b are the balancers. */
+/**
+ * Tests how moves and restores of volumes are planned. In most tests, the database was deployed to host
+ * `b`, and hosts `a` and `b` are the load balancers.
+ */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type ModelCommand, ModelSite, WEB } from '../../../test/support/model-site.ts'
@@ -40,7 +43,10 @@ async function deployed(keys: object = {}): Promise<ModelSite> {
   return site
 }
 
-/** Returns the refusals, or else the transfers. */
+/**
+ * Plans `command`, and returns its refusal codes or, if there are none, its transfers, such as
+ * `files to c`.
+ */
 function resultOf(site: ModelSite, command: ModelCommand): string {
   const { steps, refusals } = site.plan(command)
   const transfers = steps.flatMap(step => (step.kind === 'stage' ? step.transfers : []))
@@ -164,7 +170,8 @@ test('new hosts do not start empty beside a backup, and go on with its generatio
   expect(resultOf(site, db({}, OFFSITE))).toBe('volume-has-backup')
   await site.run({ ...db({}, OFFSITE), accepts: ['volume-has-backup'] })
   expect(site.host('b').running('shop')?.volumes).toMatchObject([{ generation: 8 }])
-  // A build that reads the database finds its data (V27).
+  // The volume is restored before the build, so that a build that reads the database finds the data
+  // (V27).
   expect(site.ran.filter(({ kind }) => ['swap', 'build'].includes(kind))).toMatchObject([
     { kind: 'swap' },
     { kind: 'build', databases: ['db'] },
@@ -373,7 +380,8 @@ test('whatever a plain host reports, it gets no secret that muster.yaml keeps fr
   const start = new ModelSite('lan', 'lan', 'lan')
   await start.run(command)
   start.host('a').application('shop').backups.snapshots = [snapshot('new', 20)]
-  // The most convincing lie is what the data's host truthfully says, without the secrets that only it has.
+  // The most convincing lie is a copy of the true report of the host with the data. The secrets that
+  // only that host knows are replaced, because the liar would have to guess them.
   const truth = JSON.stringify(start.reportOf('b', 'shop'))
     .replace(/secret-of-\w+/g, 'guess')
     .replaceAll(/"(password|balancerKey)":"[^"]*"/g, `"$1":"${'0'.repeat(32)}"`)
@@ -514,7 +522,7 @@ test('a command stops if the volume that it has staged no longer needs new conte
   const site = await deployed()
   const command = db({ image: 'postgres:15.1' })
   site.host('b').lie = { found: { data: { hasFiles: true, isLost: false, newImage: 'name' } } }
-  // Its Docker stops answering, so the host can't say that the image is new.
+  // Docker on host `b` stops responding, so the host can no longer report that the image is new.
   site.beforeStep = ({ kind }) => void (kind === 'stage' && (site.host('b').lie = { found: {} }))
   await expect(site.run(command)).rejects.toMatchObject({ refusals: [{ code: 'data-changed' }] })
 })
@@ -599,7 +607,7 @@ test('the consent to import one archive does not cover another archive', async (
 test('a move copies the volume again if the application has run since the first copy', async () => {
   const site = await deployed()
   const move = db({ hosts: 'c' })
-  // With the same salt, all of these runs count as rounds of one command.
+  // The salt is fixed, so that all of these runs count as rounds of the same command.
   site.others = { ...site.others, fresh: { salt: 'f'.repeat(64), balancerKey: '', backupSeed: '' } }
   const moveUntilStopped = async () => {
     site.beforeStep = ({ kind }) => void (kind === 'stop' && (site.stepsLeft = 0))

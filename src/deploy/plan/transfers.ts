@@ -1,4 +1,8 @@
-/** Finds the volumes that begin a new generation with data from elsewhere. A restore, an import, a move and a new image differ only in that source. */
+/**
+ * Finds the volumes whose contents have to be replaced, which starts a new generation. A restore, an
+ * import, a move and a change of image all work the same way, and differ only in where the new contents
+ * come from.
+ */
 import { labelOf } from '../../application/index.ts'
 import { isBindMount, isServerMount } from '../../host/volumes/index.ts'
 import { isSameVolume, type VolumeUse, writableMountsOf } from '../../replicas/applications/index.ts'
@@ -62,7 +66,10 @@ export function* findTransfers(
   return transfers
 }
 
-/** Returns the service that is a volume's database server in the next release, and its engine. */
+/**
+ * Finds the database server that uses a volume in the next release, and returns the service and its
+ * database engine.
+ */
 export function nextServerOf(
   { application }: Pick<Site, 'application'>,
   { name, host }: Pick<VolumeUse, 'name' | 'host'>,
@@ -73,7 +80,10 @@ export function nextServerOf(
   return undefined
 }
 
-/** Returns the contents that come from elsewhere, and the consent for them. */
+/**
+ * Finds the source of a volume's new contents if they come from an import, a snapshot or another host,
+ * and asks for the operator's consent.
+ */
 function* findForeignSource(
   site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'history' | 'volumes'>,
   use: VolumeUse,
@@ -81,7 +91,8 @@ function* findForeignSource(
   next: readonly VolumeUse[],
 ): Findings<Foreign | undefined> {
   const { intent, members, application } = site
-  // An earlier round of this command, or an interrupted one, has brought them already.
+  // There is nothing to transfer if an earlier round of this command or an interrupted command already
+  // did it, or if the operator agreed to abandon the data.
   if (isAccepted(site, former?.filledBy) || (former && isAbandoned(site, former))) return undefined
   const isShared = next.some(other => other !== use && other.name === use.name)
   const path = intent.kind === 'deploy' ? intent.imports?.[use.name] : undefined
@@ -125,7 +136,10 @@ function isAbandoned(site: Pick<Site, 'intent' | 'history'>, former: KnownVolume
   )
 }
 
-/** The data never moves unasked, because reordering `hosts` is enough to change a service's default host. */
+/**
+ * Finds the source for moving or upgrading a volume. A move to another host always needs consent,
+ * because merely reordering `hosts` can change a service's default host.
+ */
 function* findMove(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history'>,
   use: VolumeUse,
@@ -139,7 +153,7 @@ function* findMove(
   return { source }
 }
 
-/** Says what a restore leaves out, and refuses one that would do nothing. */
+/** Reports the volumes that a restore doesn't cover, and refuses a restore that would do nothing. */
 function* checkRestore(
   site: Pick<Site, 'intent' | 'facts' | 'members' | 'volumes'>,
   restore: Restore,
@@ -163,7 +177,8 @@ function* checkRestore(
       isChosen(site, restore, use.name, former) && !isBrought && !isAccepted(site, former?.filledBy)
     )
   })
-  // An earlier attempt has brought the data, and only the start of the application is left.
+  // True if an earlier attempt already restored the data, so that all that remains is to start the
+  // application.
   const isDone =
     volumes.some(({ filledBy }) => isAccepted(site, filledBy)) ||
     (without.length === 0 && volumes.some(({ host, isCurrent }) => host === from && !isCurrent))
@@ -203,12 +218,13 @@ function* findImageSource(
   const service = server?.name ?? use.users.find(({ isDatabase }) => isDatabase)?.service ?? ''
   const about = { volume: use.name, on: use.host, service }
   const subject = known ?? { ...use, generation: 0 }
-  // A newer image under the same tag is taken only on request, because trying it stops the application.
+  // A newer image with the same tag is only used on request, because trying it stops the application.
   const { token } = aboutVolume(site, 'image-waits', subject)
   if (newImage === 'tag' && !isAccepted(site, token))
     return void (yield { code: 'image-waits', ...about, image: server?.settings.image ?? '', token })
   if (newImage === undefined) return undefined
-  // A bind mount that isn't a database can be a whole disk of films.
+  // Don't copy a bind mount unless it belongs to a database server, because it could be huge, such as a
+  // whole disk of videos.
   if (server === undefined && isBindMount(use.name)) return undefined
   if (obstacle === undefined && lacksBytes === 0) return { kind: 'copy' }
   const inPlace = aboutVolume(site, 'no-copy-for-image', subject)
@@ -218,7 +234,10 @@ function* findImageSource(
   return { kind: 'in-place' }
 }
 
-/** Returns the volume that has the data of a use today. Undefined if that is not clear, or if another use goes on with it. */
+/**
+ * Finds the existing volume that holds the data for a volume of the next release. Returns undefined if
+ * that is ambiguous, or if the existing volume stays in use on its own host.
+ */
 function formerOf(
   use: VolumeUse,
   next: readonly VolumeUse[],
@@ -250,7 +269,8 @@ function moveSourceOf(
   )
     return undefined
   const { image = '' } = nextServerOf(site, use)?.service.settings ?? {}
-  // The tags of PostgreSQL and PostGIS begin with the major version. Those of other extensions have it after `pg`.
+  // PostgreSQL and PostGIS image tags begin with the major version. The tags of other extensions'
+  // images have it after `pg`.
   const major = Number((/:[^/]*pg(\d\d)\b/.exec(image) ?? /:(\d\d)\b[^/]*$/.exec(image))?.[1])
   const isUpgrade = postgresMajor !== undefined && major > 0 && major !== postgresMajor
   const mayMove = isBackedUp(use.name, { ...application.backup, exclude: [] })
@@ -280,7 +300,8 @@ function sourceFor(
   { id, untilMs: atMs, method, bytes, image, copies }: ListedSnapshot,
   { host }: VolumeUse,
 ): TransferSource {
-  // The image will run on the volume's host, so no other place may name it.
+  // Only trust the snapshot's image name if it comes from the volume's own host, because the image will
+  // run on that host.
   const isOwn = copies[0]?.host === host && !copies[0].isOffsite
   return { kind: 'snapshot', id, atMs, method, bytes, image: isOwn ? image : undefined, copies }
 }

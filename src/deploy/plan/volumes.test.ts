@@ -1,4 +1,7 @@
-/** An operator edits the file at random, and the services write numbered rows to the volumes that their settings have. */
+/**
+ * Simulates an operator who edits `muster.yaml` at random. The services write numbered rows to
+ * whichever volumes their settings mount, and the tests check that no row is lost.
+ */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type ModelCommand, ModelSite, sourceOf } from '../../../test/support/model-site.ts'
@@ -62,7 +65,10 @@ function fileOf({ name, hosts, db, dbHost, volume, target, image, web, webHost, 
   return { name, hosts: hosts.split(''), services }
 }
 
-/** Returns the rows that each running service sees. They come from its settings, and not from the table of volumes. */
+/**
+ * Returns the rows that each running service sees. The rows are found through the service's own
+ * settings, and not through the application's table of volumes.
+ */
 function storesOf(site: ModelSite, { name, hosts }: File) {
   return hosts.split('').flatMap(label => {
     const host = site.host(label)
@@ -86,14 +92,15 @@ async function play(start: ModelSite, acts: readonly Act[], outcomes: Set<string
   const site = start.clone()
   const files = [FIRST]
   const ledger: Record<'db' | 'web', number[]> = { db: [], web: [] }
-  // Each application has a careless script, which keeps each option that it has ever needed.
+  // Simulates a careless deploy script for each application, which keeps passing every token that it
+  // ever needed.
   const scripts: Record<string, string[]> = {}
   let count = 0
   const checkAndWrite = () => {
     const stores = storesOf(site, files.at(-1) as File)
     expect(stores.filter(({ kind }) => kind === 'db').length).toBeLessThan(2)
     for (const { kind, rows, all, place } of stores) {
-      if (all && !place) continue // this code is from before the data
+      if (all && !place) continue // This release is from before the service had a data directory.
       expect(rows, kind).toEqual(expect.arrayContaining(ledger[kind]))
       if (all) for (const list of [rows, all, ledger[kind]]) list.push(count)
       count++
@@ -117,13 +124,14 @@ async function play(start: ModelSite, acts: readonly Act[], outcomes: Set<string
       isForced: true,
       accepted,
     }
-    // A real balancer gives a domain to one application only, so the former one must go first.
+    // A real load balancer routes a domain to only one application, so the application with the old
+    // name has to be removed first.
     if (file.name !== last.name) {
       const removal = { ...command, kind: 'remove', file: fileOf(last) } as const
       if (site.plan(removal).refusals.length > 0) continue
       await site.run(removal)
     }
-    // These lose nothing, so the operator always agrees.
+    // The refusals in `HARMLESS` involve no loss of data, so the operator always accepts them.
     const harmless = site.withTokens({ ...command, accepts: HARMLESS }).accepted ?? []
     accepted.push(...harmless.slice(accepted.length))
     const { refusals } = site.plan(command)
@@ -136,7 +144,8 @@ async function play(start: ModelSite, acts: readonly Act[], outcomes: Set<string
     }
     outcomes.add(`${kind} ${await site.run({ ...command, accepts: HARMLESS })}`)
     files.push(file)
-    // With that consent, a removed database returns beside today's one. The ledger cannot follow two.
+    // Accepting `volume-older` in a rollback brings a removed database back alongside the current
+    // database. The scenario stops here, because the ledger can only track one database.
     const databases = storesOf(site, file).filter(store => store.kind === 'db')
     if (
       kind === 'rollback' &&

@@ -1,4 +1,7 @@
-/** The rules about volumes: a service stays with its data, and starts on no new or older volume unless the operator says so. */
+/**
+ * The rules about volumes. A service stays with its data, and never starts on an empty or outdated
+ * volume without the operator's consent.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import { type ApplicationSpec, labelOf, secretFilesOf } from '../../application/index.ts'
 import {
@@ -31,19 +34,23 @@ import { activeDeployOn } from './switch.ts'
 import { keepsPath } from './written-files.ts'
 
 type Service = ApplicationSpec['services'][number]
-/** A refusal that the operator can lift, by accepting its token. */
+/** A refusal about a volume, which the operator can override by accepting its token. */
 type Doubt = Extract<Refusal, { token: string; volume: string; on: string }>
 
-/** A snapshot that was planted with a higher generation must not use up the numbers. */
+/**
+ * Snapshots with a generation this high are ignored, so that a planted snapshot can't exhaust the
+ * generation numbers.
+ */
 const PLAUSIBLE_GENERATION_MAX = 2 ** 31
 
 /**
- * Checks the volumes of the next release against those that the hosts remember.
- * @returns the volumes, with their generations
+ * Checks the next release's volumes against the hosts' records of the existing volumes.
+ * @returns the next release's volumes, each with its generation
  */
 export function* planVolumes(site: Site, { services }: ApplicationSpec): Findings<Volume[]> {
   const { intent, volumes, facts } = site
-  // After a removal, a rollback starts the databases of its own release.
+  // A rollback keeps the running databases. After a removal there are none, so it starts the databases
+  // of the release that it restores.
   const keepsDatabases =
     intent.kind === 'rollback' && activeDeployOn(site.members)?.release !== EMPTY_RELEASE
   const next = keepsDatabases ? withRunningDatabases(site, services) : usesIn(services)
@@ -74,7 +81,8 @@ export function* planVolumes(site: Site, { services }: ApplicationSpec): Finding
     )
       yield { code: 'older-copy-kept', volume, on }
   const placed = placedOf(site)
-  // Once this deploy has created a lost volume again, only the consent shows that a new generation begins.
+  // Once this deploy has recreated a lost volume, the accepted token is the only remaining sign that
+  // the volume needs a new generation.
   const startsOver = (each: KnownVolume) =>
     each.hasDiverged || isAccepted(site, aboutVolume(site, 'volume-lost', each).token)
   return next.map(use => {
@@ -103,12 +111,15 @@ export function transferOf(
   return transfers.find(({ volume, to }) => volume === name && to === host)
 }
 
-/** True if a transfer brings contents from elsewhere, instead of building on the volume's own. */
+/**
+ * Returns true if a transfer replaces a volume's contents with data from elsewhere, rather than
+ * starting from the existing contents.
+ */
 export function isBrought(transfer: Transfer | undefined): boolean {
   return transfer !== undefined && !['copy', 'in-place', 'written'].includes(transfer.source.kind)
 }
 
-/** True if the next image writes the files of a volume itself, from a dump. */
+/** Returns true if a transfer loads a dump, so that the next image writes the volume's files itself. */
 function isLoaded({ source }: Transfer): boolean {
   return (
     source.kind === 'dump' ||
@@ -117,7 +128,10 @@ function isLoaded({ source }: Transfer): boolean {
   )
 }
 
-/** Returns the known volumes as if their data had arrived. A database that has loaded a dump finds it at any path. */
+/**
+ * Returns the known volumes as they will be after the transfers. A volume that is loaded from a dump
+ * takes the next release's mount paths, because a dump can be loaded at any path.
+ */
 function afterTransfers(
   site: Pick<Site, 'volumes' | 'transfers'>,
   next: readonly VolumeUse[],
@@ -133,7 +147,10 @@ function afterTransfers(
   })
 }
 
-/** A fenced host calls its data current if the host with the newer generation is not asked. */
+/**
+ * Refuses to use a fenced host's volumes if newer data may exist. A fenced host's copy looks current
+ * whenever the host with the newer generation isn't queried.
+ */
 function* checkFenced(
   site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes'>,
 ): Generator<Doubt> {
@@ -147,7 +164,10 @@ function* checkFenced(
         yield { ...aboutVolume(site, 'volume-older', volume) }
 }
 
-/** Each service must find its data where it has written it. If the service is gone, another one may take its place. */
+/**
+ * Checks that each service will find its data where it wrote it. If a service is removed, another
+ * service may take over its volume.
+ */
 function* checkLeft(
   site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes'>,
   next: readonly VolumeUse[],
@@ -175,7 +195,7 @@ function* checkLeft(
           isOlder: volumes.some(old => !old.isCurrent && isSameVolume(old, other)),
         }))
       const own = use.users.filter(user => user.service === service)
-      // If services only trade their volumes, as when two of them swap names, nothing is lost.
+      // No data is lost if services merely exchange volumes, for example when two services swap names.
       const isTraded =
         own.length === 0 &&
         instead.length > 0 &&
@@ -197,7 +217,8 @@ function* checkLeft(
       const [heir] = heirs
       const { found, written = [] } = members.find(({ label }) => label === volume.host)?.agent ?? {}
       const { isLost, hasFiles } = found?.[volume.name] ?? {}
-      // The volume was at the wrong path, and this deploy moves the files from the right one.
+      // True if the volume was mounted at the wrong path, and this deploy moves the files from the
+      // correct path into it.
       const isCorrected =
         hasFiles === false &&
         written.some(
@@ -213,7 +234,8 @@ function* checkLeft(
         }
       else if (isLeft || dropped.length > 0)
         yield {
-          // Dropping a path is a smaller step than leaving the whole volume, so it has another token.
+          // Dropping a path is less drastic than abandoning the whole volume, so it gets a different
+          // token.
           ...aboutVolume(site, 'volume-left', volume, ...(isLeft ? [] : dropped)),
           service,
           paths: [...new Set([...paths, ...dropped])],
@@ -232,7 +254,11 @@ function* checkLeft(
   }
 }
 
-/** Checks that a volume of the next release has the newest data. @param left these name what comes in their place already */
+/**
+ * Checks that a volume of the next release holds the newest data.
+ * @param left the refusals from `checkLeft`. A volume that they already mention as a replacement isn't
+ *   reported again.
+ */
 function* checkTaken(
   site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes' | 'done'>,
   use: VolumeUse,
@@ -282,14 +308,20 @@ function* checkTaken(
     }
 }
 
-/** True if a volume was empty until this command started its database for a build. Its files are then not older data. */
+/**
+ * Returns true if a volume was empty until this command started its database for a build. In that case,
+ * its files aren't outdated data.
+ */
 function isFilledByBuild({ done }: Pick<Site, 'done'>, { name, host }: VolumeUse): boolean {
   return done
     .flatMap(step => (step.kind === 'build' ? step.input.databases : []))
     .some(databases => databases.host === host && databases.request.newVolumes.includes(name))
 }
 
-/** An application that takes the domain of another one is that one, under another name. */
+/**
+ * Detects a renamed application that would start without its data. An application that takes over
+ * another application's domain is assumed to be the same one under a new name.
+ */
 function* checkOtherName(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history'>,
   next: readonly VolumeUse[],
@@ -313,7 +345,8 @@ function* checkOtherName(
           each.volumes.some(isAlike)),
     )
   if (other === undefined) return
-  // This deploy cannot raise the other application's generations. So the consent has the number of its last deploy.
+  // This deploy can't increase the generations of the other application's volumes, so the token uses
+  // that application's last deploy number instead.
   for (const volume of other.volumes)
     yield {
       ...aboutVolume(site, 'volume-of-other-name', {
@@ -325,7 +358,10 @@ function* checkOtherName(
     }
 }
 
-/** Two applications that write to the same directory overwrite each other's files, and staging then changes production. */
+/**
+ * Refuses a new bind mount that another application also writes to. They would overwrite each other's
+ * files, so a staging environment could change production data.
+ */
 function* checkShared(
   site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes'>,
   use: VolumeUse,
@@ -341,7 +377,10 @@ function* checkShared(
     }
 }
 
-/** Adds the commands that carry the data over to the last refusal about a volume that is left behind. */
+/**
+ * Attaches the export and import commands that preserve the data to the last refusal about an abandoned
+ * volume.
+ */
 function withCarryOver(
   site: Pick<Site, 'application' | 'members' | 'volumes'>,
   next: readonly VolumeUse[],
@@ -357,7 +396,8 @@ function withCarryOver(
     const volume = other
       ? other.volumes.find(({ name }) => `${other.application}/${name}` === doubt.volume)
       : volumes.find(({ name, host }) => name === doubt.volume && host === doubt.on)
-    // A volume that only changes its host moves by itself, or needs a restore.
+    // A volume that only changes hosts needs no export, because the deploy moves it or it has to be
+    // restored.
     const staysInUse = !other && next.some(({ name }) => name === doubt.volume)
     return volume && !staysInUse ? { ...volume, label: doubt.volume, other } : []
   })
@@ -411,7 +451,10 @@ function* checkDatabase(
   }
 }
 
-/** Returns the volumes on a host whose database a first deploy created with other credentials, and then never completed. */
+/**
+ * Returns the database volumes on a host that are left over from a first deploy that never completed,
+ * and that were created with different credentials.
+ */
 export function findLeftovers(
   {
     intent,
@@ -438,7 +481,10 @@ export function findLeftovers(
   )
 }
 
-/** A rollback leaves the databases as they are. */
+/**
+ * Returns the volumes that a rollback uses. A rollback leaves the running databases in place, so their
+ * volumes replace those of the earlier release's databases.
+ */
 function withRunningDatabases(
   { volumes }: Pick<Site, 'volumes'>,
   services: readonly Service[],
@@ -455,7 +501,10 @@ function withRunningDatabases(
   return joinUses([...running, ...usesIn(services.filter(service => !isReplaced(service)))])
 }
 
-/** A restore must name all of these, because nothing starts while one of them is lost. */
+/**
+ * Returns the names of all lost volumes. A restore has to include all of them, because the application
+ * can't start while any volume is lost.
+ */
 function lostVolumesOf({ volumes, members }: Pick<Site, 'members' | 'volumes'>): string[] {
   const lost = volumes.filter(
     volume =>
@@ -464,12 +513,16 @@ function lostVolumesOf({ volumes, members }: Pick<Site, 'members' | 'volumes'>):
   return [...new Set(lost.map(({ name }) => name))]
 }
 
-/** A host that doesn't remember its volume has been reinstalled. */
+/**
+ * Returns true if a host has lost a volume. That includes a host with no record of the volume, which
+ * means that the host was reinstalled.
+ */
 function isLostOn(agent: Member['agent'] | undefined, { name, ip }: KnownVolume): boolean {
   const isRemembered = agent?.volumes.volumes.some(own => own.name === name && own.ip === ip)
   return agent !== undefined && (!isRemembered || agent.found[name]?.isLost === true)
 }
 
+/** Lists the volumes that the given services use, with hosts identified by label. */
 export function usesIn(services: readonly Service[]): VolumeUse[] {
   return usesOf(services.map(service => ({ ...service, hosts: service.hosts.map(labelOf) })))
 }

@@ -1,23 +1,30 @@
-/** Decides whether a failed command starts the release again that it has stopped. */
+/** Decides whether a command that failed should restart the release that it stopped. */
 import { type Deploy, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { type Facts, type Intent, membersOf } from './facts.ts'
 import type { Journal } from './steps.ts'
 import { isOwnStop } from './stop.ts'
 import { activeDeployOn } from './switch.ts'
 
-/** Returns the deploy that this command has stopped, unless starting it again could lose or hide data. */
+/**
+ * Returns the deploy that this command stopped. Returns undefined if there is none, or if restarting it
+ * could lose or hide data.
+ */
 export function findStoppedRelease({ done, unfinished }: Journal): Deploy | undefined {
-  // Some hosts may have the new contents and others the old ones, and only a repeat of the command sorts that out.
+  // After an unfinished swap, some hosts may have the new contents and others the old. Only repeating
+  // the command can resolve that.
   if (unfinished.some(({ kind }) => kind === 'swap')) return undefined
   const stop = [...done, ...unfinished].findLast(step => step.kind === 'stop')
-  // The former release would start without the written files that are on their way into a volume.
+  // Don't restart while files are waiting to be moved into a volume, because the old release would
+  // start without them.
   if (stop?.moving.length !== 0 && done.every(({ kind }) => kind !== 'swap')) return undefined
   return stop?.startsAgain
 }
 
 /**
- * Returns the rollback that starts the stopped release on today's volumes. It skips the hosts that don't answer,
- * because losing one may be what failed. @returns undefined if the stop didn't happen, or another deploy has followed it
+ * Returns the intent for a rollback that restarts the stopped release on the current volumes. It skips
+ * the hosts that don't respond, because losing a host may be why the command failed.
+ * @returns undefined if the application wasn't stopped, if it can't be restarted safely, or if another
+ *   deploy has happened since
  */
 export function planWayBack(intent: Intent, facts: Facts, journal: Journal): Intent | undefined {
   const stopped = findStoppedRelease(journal)

@@ -1,4 +1,8 @@
-/** The rules about the data that a release wrote outside its volumes. It goes into a volume if the operator asks for that, or the deploy stops. */
+/**
+ * The rules about data that a release wrote outside its volumes ("written files"). The data is moved
+ * into a volume if the operator asks for that. Otherwise the deploy is refused until the operator
+ * agrees to continue without it.
+ */
 import { labelOf } from '../../application/index.ts'
 import { fullNameOf, shortNameOf } from '../../cluster/tags/tags.ts'
 import {
@@ -26,7 +30,10 @@ import { type Site, siteOf } from './site.ts'
 import type { Findings, TransferSource } from './steps.ts'
 import type { Target } from './targets.ts'
 
-/** Returns the written files that go into a volume, because the operator has just added their path to `data` or `volumes`. */
+/**
+ * Finds the written files that have to be moved into a volume, because the operator has just added
+ * their path to `data` or `volumes`.
+ */
 export function* findWrittenSource(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history' | 'volumes'>,
   use: VolumeUse,
@@ -59,7 +66,10 @@ export function* findWrittenSource(
   return { kind: 'written', ...(chosen ?? first) }
 }
 
-/** Stops a command that would leave written data behind. @param lacking the hosts that get the release */
+/**
+ * Refuses a command that would leave behind data that was written outside the volumes.
+ * @param lacking the hosts that are about to receive the release
+ */
 export function* checkWrittenFiles(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history' | 'volumes' | 'transfers'>,
   target: Target,
@@ -78,7 +88,7 @@ export function* checkWrittenFiles(
       if (!stopsAll && !isReplaced(site, target, member, replica)) continue
       const host = member.label
       const token = tokenFor(site, 'written-files', host, replica)
-      // A restore must never wait for this, and the files are kept as a snapshot anyway.
+      // A restore must never be blocked by this check, and the files are saved in a snapshot anyway.
       const setsAside =
         isAccepted(site, token) ||
         intent.kind === 'restore' ||
@@ -98,7 +108,8 @@ export function* checkWrittenFiles(
         : left.filter(
             path => movesOf(path).every(move => move.host !== host) && (!isClean || isServer(path)),
           )
-      // Without a stop, the replica's next container gets the image's own volumes.
+      // Unless the application is stopped, the replica's next container inherits the volumes that the
+      // image declares, so those aren't set aside.
       const aside = left.filter(({ kind }) => stopsAll || intent.kind === 'remove' || kind !== 'volume')
       if (problem !== undefined)
         yield setsAside || isClean
@@ -119,8 +130,8 @@ export function* checkWrittenFiles(
 }
 
 /**
- * Lists the data that the running release has written outside its volumes, for the end of a deploy. Each `token` is the
- * one with which the next deploy continues without those files.
+ * Returns notes about the data that the running release wrote outside its volumes, to be shown at the
+ * end of a deploy. Each note's `token` lets the next deploy continue without those files.
  */
 export function findDataWithoutBackup(intent: Intent, facts: Facts): Note[] {
   const site = siteOf(intent, facts)
@@ -145,12 +156,19 @@ function runningOn({ agent }: Member): string[] {
   return Object.keys(agent.running?.settings.services ?? {}).map(shortNameOf)
 }
 
-/** True if a volume at `target` is the place for a written path. A volume above an image's own one doesn't get its files. */
+/**
+ * Returns true if a volume mounted at `target` would hold a written path. A volume that the image
+ * declares only matches exactly, because a volume mounted at a parent directory wouldn't receive its
+ * files.
+ */
 export function keepsPath(target: string, { path, kind }: WrittenPath): boolean {
   return kind === 'volume' ? path === target : isWithin(target, path)
 }
 
-/** Returns the paths of a volume that have written files, and that are new. Muster moves nothing that the operator didn't ask for. */
+/**
+ * Returns the paths that were newly added to a volume and already contain written files. Only these are
+ * moved, because Muster moves nothing that the operator didn't ask for.
+ */
 function requestedPathsOf(
   site: Pick<Site, 'application' | 'volumes'>,
   use: VolumeUse,
@@ -171,7 +189,8 @@ function requestedPathsOf(
           : [],
       ),
     )
-    // If paths are nested, use the outermost symlink for a process and the innermost mount for a container.
+    // If paths are nested, use the outermost symlink for a process and the innermost mount for a
+    // container.
     .sort((a, b) => (a.path.length - b.path.length) * (isOfProcesses ? 1 : -1))
   const chosen = paths.flatMap(written => targets.find(({ path }) => keepsPath(path, written)) ?? [])
   const own = chosen.flatMap(({ volume, path }) =>
@@ -180,7 +199,10 @@ function requestedPathsOf(
   return [...new Set(own)]
 }
 
-/** True if a path of the processes is a symlink into `DATA_DIR` already. Files there mean that the application replaced the link. */
+/**
+ * Returns true if a path that the processes use is already symlinked into `DATA_DIR`. Written files at
+ * such a path mean that the application replaced the symlink.
+ */
 function isKept({ volumes }: Pick<Site, 'volumes'>, path: string): boolean {
   const users = volumes.flatMap(({ name, isCurrent, users: own }) =>
     name === DATA_DIR && isCurrent ? own : [],

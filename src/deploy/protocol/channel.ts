@@ -1,6 +1,7 @@
 /**
- * The messages between `muster deploy` and `muster receive`. Each is a line of JSON that begins with a record
- * separator (RFC 7464), and can be followed by raw bytes. Other lines come from a login script, and are skipped.
+ * The wire format of the messages between `muster deploy` and `muster receive`. Each message is a line
+ * of JSON that begins with a record separator (RFC 7464), optionally followed by raw bytes. Other lines
+ * are skipped, because they come from login scripts.
  */
 import type { Readable, Writable } from 'node:stream'
 import * as z from 'zod'
@@ -10,19 +11,25 @@ const RECORD = 0x1e
 const MESSAGE_BYTES_MAX = 128 * 2 ** 20
 
 const Head = z.object({
-  /** The number of the request. */
+  /** The ID of the request that this message belongs to. */
   id: z.int(),
-  /** A request or a result. Its field `payload` travels as raw bytes. */
+  /**
+   * The request or its result. Its `payload` field, if any, is sent as raw bytes after the line of
+   * JSON.
+   */
   value: z.custom<object>(value => typeof value === 'object').optional(),
-  /** The length of that payload. */
+  /** The length of the raw payload that follows, in bytes. */
   bytes: z.int().min(1).optional(),
   operation: z.string().optional(),
   cancels: z.boolean().optional(),
-  /** A line of output, for people. */
+  /** A line of output to show to the user. */
   line: z.string().optional(),
   report: z.optional<z.ZodType<DeployReport>>(DeployReport),
   error: z.string().optional(),
-  /** The kind of that error. `usage`: the user must correct something. `refused`: the agent says no. */
+  /**
+   * The kind of error. `usage` means that the user has to correct something, and `refused` means that
+   * the agent rejected the request.
+   */
   reason: z.enum(['usage', 'refused']).optional(),
 })
 export type Message = z.output<typeof Head>
@@ -34,7 +41,10 @@ export function writeMessage(stream: Writable, message: Message): void {
   if (payload !== undefined) stream.write(payload)
 }
 
-/** @throws if a message is too long, or invalid */
+/**
+ * Yields the messages from a stream, until the stream ends.
+ * @throws if a message is too long or invalid
+ */
 export async function* readMessages(stream: Readable): AsyncGenerator<Message> {
   let pieces: Buffer[] = []
   let length = 0

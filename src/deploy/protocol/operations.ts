@@ -1,4 +1,7 @@
-/** The operations of `muster receive`. Each side checks what it gets. */
+/**
+ * The operations that `muster receive` offers, with the schemas of their requests and responses. Each
+ * side validates the messages that it receives.
+ */
 import * as z from 'zod'
 import { ProbeLog } from '../../balancer/probes/responses.ts'
 import { ProbeQuery } from '../../balancer/probes/routes.ts'
@@ -34,7 +37,10 @@ export const PIECE_BYTES_MAX = 8 * 2 ** 20
 
 const named = z.record(text, z.object({ kept: texts, ephemeral: texts })).readonly()
 
-/** One copy of a snapshot. With `isOffsite`, it is in the `backup.repository` of the host's own settings. */
+/**
+ * Identifies one copy of a snapshot. If `isOffsite` is true, the copy is in the `backup.repository`
+ * that the host is configured with.
+ */
 const SnapshotCopy = z.object({
   id: SnapshotId,
   method: Engine,
@@ -42,7 +48,10 @@ const SnapshotCopy = z.object({
 })
 export type SnapshotCopy = z.output<typeof SnapshotCopy>
 
-/** Part of an archive, compressed with deflate. `size` is its length in bytes before that. The last piece is empty. */
+/**
+ * One piece of an archive, compressed with deflate. `size` is its uncompressed length in bytes. An
+ * empty piece marks the end of the archive.
+ */
 const piece = { payload: payload.optional(), size: z.int().min(0).max(PIECE_BYTES_MAX).default(0) }
 const format = z.enum(['tar', 'sql'])
 
@@ -54,24 +63,27 @@ const checks: z.ZodType<Checks> = z.object({
   needsKey: flag.optional(),
 })
 
-/** One host's part of `muster status` and `muster doctor`. */
+/** What one host reports for `muster status` and `muster doctor`. */
 const Inspection = z.object({
   node: text,
   isBalancer: flag,
   hasHook: flag,
   httpPort: port.optional(),
   httpsPort: port.optional(),
-  /** The addresses of its interfaces. */
+  /** The IP addresses of the host's network interfaces. */
   ips: z.array(ip),
   publicIps: PublicIps.shape.ips.optional(),
   sharedIp: ip.optional(),
   tunnelPort: port.optional(),
-  /** The members that it calls failed. */
+  /** The members that this host considers failed. */
   failed: texts,
-  /** Its active deploy, with the labels of the balancers. Absent if the application is removed. */
+  /**
+   * The host's active deploy, with the labels of its load balancers. Absent if the application was
+   * removed.
+   */
   deploy: z.object({ number: z.int(), balancers: texts }).optional(),
   status: (ApplicationStatus as z.ZodType<ApplicationStatus>).optional(),
-  /** The reason why it has no status. */
+  /** The reason why `status` is missing. */
   problem: text.optional(),
   volumes: (VolumeList as z.ZodType<VolumeList>).optional(),
   checks: checks.optional(),
@@ -83,15 +95,22 @@ function operation<In extends z.ZodRawShape, Out extends z.ZodRawShape>(request:
 }
 
 export const OPERATIONS = {
-  /** Changes nothing. With `next`, it looks at the data. `volumes` has the images of the databases on each volume. */
+  /**
+   * Reports the host's state without changing anything. If `next` describes the next release, the
+   * application's data is inspected too. `next.volumes` maps each volume to the images of the databases
+   * that use it.
+   */
   survey: operation(
     { next: z.object({ named, volumes: z.record(text, texts), backedUp: texts }).optional() },
     Survey.shape,
   ),
   inspect: operation({ withChecks: flag }, Inspection.shape),
-  /** Says which probes this load balancer has logged. */
+  /** Reports which probe requests appear in this load balancer's log. */
   probeLog: operation(ProbeQuery.shape, ProbeLog.shape),
-  /** With `dial` on another host, this shows whether both share a private network. */
+  /**
+   * Listens for a test connection. Together with `dial` on another host, this shows whether the two
+   * hosts share a private network.
+   */
   listen: operation({ word: text }, { port }),
   dial: operation(
     { ips: texts, port, word: text },
@@ -100,9 +119,12 @@ export const OPERATIONS = {
   stopListening: operation({}, {}),
   makeTunnelKey: operation({}, {}),
   tunnel: operation(Tunnel.shape, {}),
-  /** Waits for a handshake with these peers. `silent` has the keys of those without one. */
+  /**
+   * Waits for a WireGuard handshake with the given peers. `silent` lists the public keys of the peers
+   * with which no handshake happened.
+   */
   handshakes: operation({ keys: texts }, { silent: texts }),
-  /** Does what `muster init` does. */
+  /** Sets up the host and starts its agent, like `muster init`. */
   init: operation(
     {
       name: text,
@@ -119,7 +141,10 @@ export const OPERATIONS = {
   demote: operation({}, {}),
   setJoinList: operation({ join: texts }, {}),
   setPublicIps: operation(PublicIps.shape, {}),
-  /** Makes the application's user and folders. `isClean` also deletes the caches of its builds. */
+  /**
+   * Creates the application's user and directories. If `isClean` is true, its build caches are deleted
+   * too.
+   */
   prepare: operation({ salt: text.optional(), isClean: flag }, {}),
   listTree: operation({ tree }, { payload }),
   readTree: operation({ tree, ranges }, { payload }),
@@ -130,7 +155,7 @@ export const OPERATIONS = {
     {
       code: tree,
       prefix: text,
-      /** The paths that the result keeps. Default: all. */
+      /** The paths to keep from the build's output. By default, everything is kept. */
       only: texts.optional(),
       commands: z.array(
         z.object({
@@ -144,75 +169,116 @@ export const OPERATIONS = {
     },
     { tree },
   ),
-  /** Starts the databases of a stored release, until `stopDatabases` or the end of the connection. No release uses its `newVolumes`. */
+  /**
+   * Starts the databases of a stored release. They run until `stopDatabases` is called or the
+   * connection closes. `newVolumes` lists the volumes that no release uses yet.
+   */
   startDatabases: operation(
     { release: Id, number: z.int(), user: text, node: text, newVolumes: texts },
     {},
   ),
   stopDatabases: operation({ hasFailed: flag }, {}),
   buildProgress: operation(BuildProgress.shape, {}),
-  /** Writes a release, lets the agent check it, and makes it ready to start. */
+  /** Writes a release to disk, has the agent validate it, and prepares it to start. */
   store: operation(
     {
       id: Id,
       release: Release,
       assets: z.array(z.object({ folder: text, tree, isSite: flag, earlier: tree.optional() })),
       keepsDatabases: flag,
-      /** The volumes whose loss the operator has accepted. Whatever is in their place becomes the volume. */
+      /**
+       * The volumes whose loss the operator has accepted. Any files at their location become the
+       * volume's contents.
+       */
       acceptsLoss: texts.optional(),
-      /** The volumes that a first deploy filled without completing. They become snapshots, and start empty. */
+      /**
+       * The volumes that were filled by a first deploy that never completed. They are saved as
+       * snapshots, and then reset to empty.
+       */
       leftovers: texts.optional(),
       /** The snapshots to pin. */
       pins: z.array(SnapshotId).readonly().optional(),
-      /** The paths in `data` that get written files, and so nothing from the code. */
+      /**
+       * The paths in `data` into which the application's existing files will be moved. They are
+       * therefore not initialized with files from the code.
+       */
       movedPaths: texts.optional(),
     },
     {},
   ),
-  /** Allows the deploy of a stored release. */
+  /** Authorizes this host to deploy a stored release. */
   offer: operation(Deploy.omit({ atMs: true, isLeft: true }).shape, {}),
-  /** Starts the agents' job, unless another one runs. */
+  /** Starts the deploy job on the agent, unless another job is already running. */
   begin: operation(
     DEPLOY_ROUTES['POST /internal/application-deploy'].body.omit({ application: true }).shape,
     DeployBegun.shape,
   ),
-  /** Reports the events of a job until it ends. It waits for an agent that restarts. */
+  /**
+   * Streams a deploy job's events until the job finishes. If the agent restarts, this waits for it to
+   * come back.
+   */
   follow: { request: DeployBegun, response: DeployReport as z.ZodType<DeployReport> },
   interrupt: operation({ id: text }, {}),
-  /** Waits until a host that has caught up runs its services. */
+  /**
+   * Waits until the given services are running on a host that has just caught up with the active
+   * release.
+   */
   settle: operation(
     { services: texts },
     { outcomes: z.array<z.ZodType<RolloutOutcome>>(RolloutOutcome) },
   ),
   /**
-   * Waits until the application has stopped, and sets its written files aside. `isClean` doesn't wait long.
-   * With `keepsFiles`, some of those files are still to be staged, so the commit sets the others aside.
+   * Waits until the application has stopped, and sets aside the files that it wrote outside its
+   * volumes. If `isClean` is true, it only waits briefly. If `keepsFiles` is true, some of those files
+   * still have to be staged, so the rest are set aside later, by the commit.
    */
   vacate: operation({ isClean: flag, named, keepsFiles: flag }, {}),
-  /** With `checks`, it first tries `backup.repository`, and creates it if needed. `keepsOffsite` keeps the host's present one. */
+  /**
+   * Saves the host's backup settings. If `checks` is true, it first tests `backup.repository`, and
+   * creates the repository if needed. If `keepsOffsite` is true, the host's current offsite repository
+   * is kept.
+   */
   setBackups: operation({ settings: BackupSettings, checks: flag, keepsOffsite: flag.optional() }, {}),
-  /** Default: the repository in this host's own settings. */
+  /**
+   * Lists the snapshots in an offsite repository, which defaults to the one that this host is
+   * configured with.
+   */
   listOffsite: operation({ offsite: Location.optional() }, { snapshots: z.array(Snapshot) }),
-  /** Lists the volumes whose files are here. These two need no agent, and `stateDir` counts if none answers. */
+  /**
+   * Lists the volumes whose files are on this host. Like `fence`, this works without a running agent,
+   * in which case it uses `stateDir`.
+   */
   ownVolumes: operation({ stateDir: text }, { volumes: z.array(Volume) }),
-  /** Stops the application on this host until its next deploy, or takes that back. */
+  /**
+   * Stops the application on this host until its next deploy. If `isFenced` is false, the fence is
+   * lifted instead.
+   */
   fence: operation({ stateDir: text, isFenced: flag }, {}),
-  /** Lists the snapshots on this host. `offsite` has those in `backup.repository`, if this host uploads there. */
+  /**
+   * Lists the snapshots on this host. If this host uploads to `backup.repository`, `offsite` lists the
+   * snapshots there.
+   */
   snapshots: operation(
     {},
     { snapshots: z.array(Snapshot), offsite: z.array(Snapshot), problem: text.optional() },
   ),
   /** Deletes a snapshot from this host, and unpins it. */
   deleteSnapshot: operation({ id: SnapshotId }, {}),
-  /** Deletes an unused volume, or `backups/restic`. With `isDryRun`, it only checks that it could. */
+  /**
+   * Deletes an unused volume, or the `backups/restic` directory. If `isDryRun` is true, it only checks
+   * that the deletion is possible.
+   */
   deleteVolume: operation({ name: text, isDryRun: flag }, { bytes: z.number().optional() }),
   /** Takes a pinned snapshot of a volume now. It has no effect on a volume without backups. */
   backUp: operation({ volume }, {}),
   /** Returns the time at which a file in a volume last changed. */
   lastWrite: operation({ volume }, { atMs: z.number().optional() }),
-  /** Copies a volume that nothing uses into a pinned snapshot. */
+  /** Copies a volume that is not in use into a pinned snapshot. */
   keepCopy: operation({ volume, generation: z.int() }, {}),
-  /** The following operations change no volume, until `commit`. See `host/drivers/transfers.ts`. */
+  /**
+   * Pulls a release's images. This is the first of the operations that replace a volume's contents,
+   * none of which changes a volume until `commit`. See `host/drivers/volume-transfers.ts`.
+   */
   pullImages: operation({ release: Id }, {}),
   stage: operation(
     {
@@ -227,20 +293,31 @@ export const OPERATIONS = {
     {},
   ),
   /**
-   * Opens a snapshot, or else the present contents, for `readArchive`. `bytes` is an estimate of its size.
-   * `asDump` asks for a dump if the volume has PostgreSQL, MySQL or MariaDB. `isStopped` promises that nothing writes to it.
+   * Opens a snapshot, or by default the volume's current contents, for reading with `readArchive`.
+   * `bytes` is the estimated size. `asDump` requests a database dump if the volume holds PostgreSQL,
+   * MySQL or MariaDB. `isStopped` means that the caller guarantees that nothing is writing to the
+   * volume.
    */
   beginRead: operation(
     { volume: text, snapshot: SnapshotCopy.optional(), asDump: flag, isStopped: flag },
     { format, bytes: z.number().optional() },
   ),
   readArchive: operation({}, piece),
-  /** Stages the archive that `writeArchive` sends. With `importFor`, its files go to the user of that release's container. */
+  /**
+   * Starts staging the archive that `writeArchive` will send. If `importFor` names a release, the files
+   * become owned by the user that the release's container runs as.
+   */
   beginWrite: operation({ volume, format, importFor: Id.optional() }, {}),
   writeArchive: operation(piece, {}),
-  /** Starts the release's database servers on the staged contents of these volumes. The survey then has `id` in `staged`. */
+  /**
+   * Verifies the staged contents of the given volumes by starting the release's database servers on
+   * them. Afterward, the survey lists `id` in `staged`.
+   */
   verify: operation({ id: text, volumes: z.array(volume).readonly(), release: Id }, {}),
-  /** `stop` is the number of the deploy that stopped the application. `reason` and `generation` describe the replaced contents. */
+  /**
+   * Replaces the volumes' contents with the staged contents. `stop` is the number of the deploy that
+   * stopped the application. `reason` and `generation` describe the contents that are replaced.
+   */
   commit: operation(
     {
       volumes: z.array(z.object({ volume, reason: Reason, generation: z.int() })),
@@ -249,13 +326,22 @@ export const OPERATIONS = {
     },
     {},
   ),
-  /** Makes a commit final if a deploy has recorded it, and undoes it otherwise. Deletes everything that is staged. */
+  /**
+   * Makes the pending commit final if a deploy has recorded it, and undoes the commit otherwise. It
+   * also deletes all staged contents.
+   */
   settleVolumes: operation({}, { replaced: z.array(z.object({ id: SnapshotId, volume: text })) }),
-  /** Deletes old releases, and sets their written files aside. It takes snapshots of the volumes of a removed application. */
+  /**
+   * Deletes old releases, and sets aside the files that they wrote outside their volumes. If the
+   * application was removed, it also takes snapshots of the volumes.
+   */
   prune: operation({}, {}),
   certificates: operation({ hosts: texts, awaitsDns: flag }, { areValid: flag }),
   volumes: { request: z.object({}), response: VolumeList as z.ZodType<VolumeList> },
-  /** Waits until the replaced instances have finished their uploads and downloads. `cutOff` counts those that did not. */
+  /**
+   * Waits until the replaced instances have finished their uploads and downloads. `cutOff` is the
+   * number of those that didn't finish.
+   */
   awaitTransfers: operation({}, { cutOff: z.int() }),
   singlePoints: operation({}, { lines: texts }),
 }

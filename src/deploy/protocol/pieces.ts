@@ -1,4 +1,4 @@
-/** Cuts an archive into the pieces that `readArchive` and `writeArchive` carry. */
+/** Splits an archive into the pieces that `readArchive` and `writeArchive` transfer. */
 import { promisify } from 'node:util'
 import { deflateRaw, inflateRaw } from 'node:zlib'
 import { PIECE_BYTES_MAX, type ResponseFor } from './operations.ts'
@@ -7,7 +7,10 @@ export type Piece = ResponseFor<'readArchive'>
 
 export const LAST_PIECE: Piece = { size: 0 }
 
-/** Yields compressed pieces, but not `LAST_PIECE`. @param chunks each may have at most half of `PIECE_BYTES_MAX` */
+/**
+ * Groups chunks into compressed pieces. It doesn't yield the final `LAST_PIECE`.
+ * @param chunks the archive's data. Each chunk must be at most half of `PIECE_BYTES_MAX`.
+ */
 export async function* toPieces(chunks: AsyncIterable<Buffer>): AsyncGenerator<Piece> {
   let pending: Buffer[] = []
   let size = 0
@@ -24,7 +27,10 @@ export async function* toPieces(chunks: AsyncIterable<Buffer>): AsyncGenerator<P
   if (size > 0) yield await take()
 }
 
-/** @throws if the piece is damaged, or larger than `PIECE_BYTES_MAX` */
+/**
+ * Decompresses a piece's payload.
+ * @throws if the payload is damaged, or expands to more than `PIECE_BYTES_MAX`
+ */
 export function fromPiece(payload: Buffer): Promise<Buffer> {
   return promisify(inflateRaw)(payload, { maxOutputLength: PIECE_BYTES_MAX })
 }

@@ -1,4 +1,4 @@
-/** A host's survey is hostile input. */
+/** Tests the parsing of a host's survey, which is untrusted input. */
 import { expect, test } from 'vitest'
 import { run, scriptCommand } from '../../base/tools/index.ts'
 import { newAgent } from '../plan/setup.ts'

@@ -1,4 +1,7 @@
-/** A host's description of itself. It gets into the settings of other hosts, and into URLs that the laptop requests. */
+/**
+ * The schemas for what a host reports about itself. Reports are validated because their values end up
+ * in other hosts' settings, and in URLs that the user's machine requests.
+ */
 import coerce from 'semver/functions/coerce.js'
 import * as z from 'zod'
 import { APPLICATION_KEYS } from '../../application/index.ts'
@@ -26,47 +29,59 @@ const port = z.int().min(1).max(65_535)
 const texts = z.array(z.string())
 const ipsByLabel = z.record(z.string(), ip)
 
-/** The output of `survey.sh`. */
+/** The host's operating system and installed software, as reported by `survey.sh`. */
 export const System = z.object({
-  /** Such as `debian 12`. */
+  /** The distribution and its version, such as `debian 12`. */
   name: z.string(),
   hostname: z.string(),
   /** Debian's name for the architecture, such as `amd64`. */
   cpu: z.string().regex(/^[\w-]*$/),
   ips: z.array(ip),
   freeKib: z.number(),
-  /** The version of the Node that runs Muster, such as `v24.1.0`. */
+  /** The version of Node.js that runs Muster, such as `v24.1.0`. */
   node: z.string(),
-  /** Muster's package. `isBroken`: a power loss has ended its installation. */
+  /**
+   * The installed Muster package. `isBroken` is true if its installation was interrupted, for example
+   * by a power loss.
+   */
   muster: z.object({ version: z.string(), isBroken: z.boolean() }).optional(),
   has: z.array(z.enum(['systemd', 'configuration', 'wireguard'])),
   programs: texts,
-  /** The packages of apt, and the runtimes. */
+  /** The installed apt packages and language runtimes. */
   packages: texts,
   listeners: z.array(z.object({ port, program: z.string().optional() })),
-  /** The versions that apt has installed, or would install, such as `{ python: '3.11.2' }`. */
+  /**
+   * The version of each language that apt has installed or would install, such as
+   * `{ python: '3.11.2' }`.
+   */
   languages: z.record(z.string(), z.string().optional()),
 })
 export type System = z.output<typeof System>
 
-/** A volume as a host sees it now. */
+/** The current state of a volume on a host. */
 const FoundVolume = z.object({
   hasFiles: z.boolean(),
-  /** True if it is missing, or if `Volumes.inspect` calls it lost. */
+  /** True if the volume is missing, or if `Volumes.inspect` reports it as lost. */
   isLost: z.boolean(),
-  /** Why its contents can't be replaced, if they can't. */
+  /** The reason why the volume's contents can't be replaced. Absent if they can. */
   obstacle: z.enum(['bind-mount-has-files', 'mount-point', 'other-driver', 'unsafe-parent']).optional(),
-  /** Set if the next release has a pulled image that hasn't run on its files: under another `name`, or under the same `tag`. */
+  /**
+   * Set if the next release uses a pulled image that hasn't run on this volume yet. The value is `name`
+   * if the image has a different name, or `tag` if the same tag now refers to a different image.
+   */
   newImage: z.enum(['name', 'tag']).optional(),
-  /** With `newImage`: the room that its disk lacks for a copy, in bytes. */
+  /** If `newImage` is set, the additional disk space needed to copy the volume, in bytes. */
   lacksBytes: z.number().optional(),
   /** For a bind mount: the other applications that write to the same files. */
   sharedWith: z.array(z.string().regex(APPLICATION_NAME)).optional(),
-  /** Its size, if its first backup is to come. */
+  /** The volume's size in bytes. Only set if the volume is about to be backed up for the first time. */
   bytes: z.number().optional(),
-  /** The major version of its files, if PostgreSQL gets a new image. */
+  /**
+   * The PostgreSQL major version that wrote the volume's files. Only set if PostgreSQL is changing to a
+   * new image.
+   */
   postgresMajor: z.int().optional(),
-  /** The result of `credentialsOf` for the server that has last run on it. */
+  /** The result of `credentialsOf` for the database server that last ran on this volume. */
   credentials: z.record(z.string(), z.string()).optional(),
 })
 
@@ -102,7 +117,7 @@ const ReleaseContent = z.object({
 })
 const CheckedRelease = Release.refine(release => ReleaseContent.safeParse(release).success)
 
-/** Says where an application runs, and what one host has of it. */
+/** A summary of where an application runs, and of which parts of it one host has. */
 const Summary = z.object({
   name: z.string().regex(APPLICATION_NAME),
   hosts: ipsByLabel,
@@ -137,25 +152,34 @@ const Agent = ApplicationHost.extend({
   publicIps: PublicIps.optional(),
   salt: z.hex().length(64).optional(),
   trees: z.array(TreeName),
-  /** The releases that this connection has stored, and that are still ready to start. */
+  /** The releases that were stored over this connection and are still ready to start. */
   stored: texts,
-  /** The IDs under which this connection has staged and verified contents. They are deleted when it ends. */
+  /**
+   * The IDs of the volume contents that were staged and verified over this connection. They are deleted
+   * when the connection closes.
+   */
   staged: texts,
-  /** True if any application has a database here. */
+  /** True if any application has a database on this host. */
   hasDatabase: z.boolean(),
   applications: z.array(Summary),
-  /** This host's part of each release in `application.complete`. Null if its file is damaged. */
+  /**
+   * This host's part of each release in `application.complete`. An entry is null if the release's file
+   * is damaged.
+   */
   releases: z.array(CheckedRelease.nullable()),
-  /** The active release, with the databases that run. */
+  /** The active release, combined with the databases that are actually running. */
   running: CheckedRelease.optional(),
-  /** The release whose databases run. After a rollback or a failed deploy, it is not the active one. */
+  /**
+   * The release that the running databases belong to. After a rollback or a failed deploy, this differs
+   * from the active release.
+   */
   databaseRelease: CheckedRelease.optional(),
   volumes: VolumeTable,
-  /** The volumes that each application has last used. */
+  /** The volumes that each application last used. */
   otherVolumes: z.array(
     VolumeTable.extend({ application: z.string().regex(APPLICATION_NAME), isRemoved: z.boolean() }),
   ),
-  /** The volumes by their names. */
+  /** The current state of each volume on this host, keyed by the volume's name. */
   found: z.record(z.string(), FoundVolume),
   written: z.array(WrittenFiles),
   backups: z.object({
@@ -163,7 +187,7 @@ const Agent = ApplicationHost.extend({
     settings: BackupSettings.optional(),
     snapshots: z.array(Snapshot),
   }),
-  /** The addresses in its own `cluster.join`, without their ports. */
+  /** The addresses in this host's `cluster.join`, without their ports. */
   joinList: texts,
   members: z.array(
     z.object({ name: z.string(), ip: z.string(), status: z.string(), isBalancer: z.boolean() }),
@@ -173,21 +197,23 @@ export type Agent = z.output<typeof Agent>
 
 export const Survey = z.object({
   version: z.string(),
-  /** Tells two builds of one version apart. */
+  /** A hash that distinguishes two builds of the same Muster version. */
   digest: z.string(),
   network: z.object({
-    /** The best first, without those of containers. */
+    /** The host's IP addresses in order of preference, excluding those of container networks. */
     ips: z.array(ip),
     routes: z.array(z.cidrv4()),
     tunnelKey: Peer.pick({ publicKey: true, port: true }).optional(),
     tunnel: Tunnel.optional(),
   }),
-  /** Undefined if none runs. */
+  /** Undefined if no agent is running on the host. */
   agent: Agent.optional(),
 })
 export type Survey = z.output<typeof Survey>
 
-/** A host has said something that its schema does not allow. The message quotes nothing of it. */
+/**
+ * Thrown when a host's response doesn't match its schema. The error message doesn't quote the response.
+ */
 export class InvalidResponseError extends MusterError {
   readonly code = 'DEPLOY_INVALID_RESPONSE'
   readonly response: unknown
@@ -198,7 +224,10 @@ export class InvalidResponseError extends MusterError {
   }
 }
 
-/** @throws InvalidResponseError */
+/**
+ * Validates a host's response against a schema.
+ * @throws InvalidResponseError if the response doesn't match
+ */
 export function parseResponse<Schema extends z.ZodType>(
   schema: Schema,
   response: unknown,
@@ -208,7 +237,10 @@ export function parseResponse<Schema extends z.ZodType>(
   throw new InvalidResponseError(response, parsed.error.issues[0]?.path ?? [])
 }
 
-/** Reads the output of `survey.sh`. Other lines come from a login script. @throws InvalidResponseError */
+/**
+ * Parses the output of `survey.sh`, ignoring any other lines that a login script printed.
+ * @throws InvalidResponseError if the output is invalid
+ */
 export function parseSystem(output: string, languages: readonly string[]): System {
   const lines = groupBy(
     output.split('\n').map(line => line.split(' ')),

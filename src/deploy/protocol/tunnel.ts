@@ -1,27 +1,36 @@
-/** The addresses and the peers of the WireGuard tunnel between the hosts (docs/decisions/0067). Pure. */
+/**
+ * The addresses and peers of the WireGuard tunnel between the hosts (docs/decisions/0067). This file
+ * does no I/O.
+ */
 import * as z from 'zod'
 import { networkTest } from '../../base/tools/index.ts'
 
-/** The name of the interface. */
+/** The name of the tunnel's network interface. */
 export const TUNNEL = 'muster'
 
 const PEERS_MAX = 254
-/** Few clouds, VPNs and container engines choose these. The third byte is counted up. */
+/**
+ * The private ranges for a new tunnel, chosen because few clouds, VPNs or container runtimes use them.
+ * Within each range, the third octet counts up from 213.
+ */
 const RANGES = ['10.213', '172.30', '192.168']
 const PREFIXES = RANGES.flatMap(range =>
   Array.from({ length: 40 }, (_, step) => `${range}.${213 + step}`),
 )
 
-/** One host of the tunnel. Its fields get into the files of other hosts, so they are checked. */
+/**
+ * A host in the tunnel. Its fields are validated because they are written to configuration files on
+ * other hosts.
+ */
 export const Peer = z.object({
-  /** Its name in the application's file that has added it. */
+  /** The host's label in the `muster.yaml` of the application that added it. */
   label: z.string().max(300),
-  /** Its address in the cluster. */
+  /** The host's IP address in the cluster. */
   ip: z.ipv4(),
-  /** True if that is an address of the tunnel. Otherwise it is one of a private network. */
+  /** True if `ip` is in the tunnel's subnet, and false if it is on a private network. */
   isInside: z.boolean(),
   publicKey: z.string().regex(/^[\w+/]{43}=$/),
-  /** The addresses and the UDP port at which other hosts reach it. */
+  /** The public addresses at which other hosts reach this host, on the UDP port `port`. */
   publicIps: z.array(z.union([z.ipv4(), z.ipv6()])).max(2),
   port: z.int().min(1).max(65_535),
 })
@@ -31,8 +40,8 @@ export const Tunnel = z.object({ self: Peer, peers: z.array(Peer).max(PEERS_MAX)
 export type Tunnel = z.output<typeof Tunnel>
 
 /**
- * Returns a free address in the tunnel, if there is one.
- * @param routes the networks that the hosts use. A new tunnel avoids them
+ * Returns an unused IP address in the tunnel, or undefined if there is none.
+ * @param routes the networks that the hosts already use, which a new tunnel must avoid
  */
 export function freeTunnelIp(
   peers: readonly Pick<Peer, 'ip' | 'isInside'>[],
@@ -46,7 +55,10 @@ export function freeTunnelIp(
   )
 }
 
-/** True if a new tunnel could have this address. */
+/**
+ * Returns true if an IP address is in a range that Muster could choose for a new tunnel, given the
+ * networks that the hosts already use.
+ */
 export function isTunnelRange(ip: string, routes: readonly string[]): boolean {
   const prefix = ip.replace(/\.\d+$/, '')
   return (
@@ -61,8 +73,9 @@ export function subnetOf(ip: string): string {
 }
 
 /**
- * Returns one host's tunnel. Hosts of one private network need none between them.
- * @param all the hosts that may be peers. Of several with one address or key, the first counts
+ * Builds one host's tunnel configuration. Two hosts on the same private network don't need each other
+ * as peers.
+ * @param all the candidate peers. If several have the same address or key, the first one is used.
  */
 export function tunnelOf(self: Peer, all: readonly Peer[]): Tunnel {
   const peers: Peer[] = []
@@ -75,7 +88,10 @@ export function tunnelOf(self: Peer, all: readonly Peer[]): Tunnel {
   return { self, peers: peers.sort((a, b) => (a.ip < b.ip ? -1 : 1)) }
 }
 
-/** Returns the address at which a host reaches a peer. Undefined if they have no IP version in common. */
+/**
+ * Returns the public address at which `self` can reach `peer`, or undefined if they have no IP version
+ * in common.
+ */
 export function endpointOf(peer: Peer, self: Peer): string | undefined {
   return peer.publicIps.find(ip => self.publicIps.some(own => own.includes(':') === ip.includes(':')))
 }

@@ -1,4 +1,7 @@
-/** Reads a volume or a snapshot as an archive, for an export, or for another host. It changes no volume. */
+/**
+ * Reads a volume or a snapshot as an archive, either for an export or for a transfer to another host.
+ * No volume is modified.
+ */
 import { assert, parseDuration } from '../../../base/tools/index.ts'
 import { securityOptionsOf, wordsOf } from '../../../host/supervisor/index.ts'
 import {
@@ -32,12 +35,19 @@ import { readDump, type Repository, restoreFiles } from '../../../replicas/backu
 import type { RequestFor, SnapshotCopy } from '../../protocol/operations.ts'
 import { Disk } from './disk.ts'
 
-/** Whoever reads a snapshot must hold the repository's lock. */
+/**
+ * An application's volumes and backup repository on this host. The caller must hold the repository's
+ * lock while it reads a snapshot.
+ */
 export interface Stores extends DataPlace {
   readonly repository: Repository
 }
 
-/** @returns `bytes`: an estimate of its size. The work begins when its chunks are read */
+/**
+ * Opens a volume or snapshot as an archive. The data isn't read until the caller iterates over the
+ * chunks.
+ * @returns The archive, with its estimated size in `bytes` if that is known.
+ */
 export async function openArchive(
   stores: Stores,
   request: RequestFor<'beginRead'>,
@@ -64,7 +74,10 @@ export async function openArchive(
   return { format: server ? 'sql' : 'tar', chunks }
 }
 
-/** Returns the source that stages a snapshot which this host can reach. */
+/**
+ * Returns a `Source` that stages a volume from a snapshot. The snapshot must be accessible from this
+ * host.
+ */
 export function fromSnapshot(stores: Stores, snapshot: SnapshotCopy): Source {
   return (staged, signal) =>
     isDumped(snapshot.method)
@@ -178,8 +191,10 @@ function offsiteOf({ repository }: Stores, { isOffsite }: SnapshotCopy) {
 }
 
 /**
- * Returns the server that can dump a volume's files, even if the application is stopped or removed.
- * @param image the image that wrote the files, if it is known
+ * Returns the settings for a database server that can dump a volume's files, even if the application
+ * was stopped or removed. Returns undefined if no release used the volume for a database that supports
+ * dumps.
+ * @param image The image that wrote the files, if it is known.
  */
 function findFormerServer(
   { stateDir, application }: DataPlace,

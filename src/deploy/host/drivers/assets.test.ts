@@ -4,7 +4,7 @@ import { temporaryDirectory } from '../../../../test/support/drivers/site.ts'
 import { endAll } from '../../../../test/support/index.ts'
 import { copyOutOfImage } from './assets.ts'
 
-/** The real `docker cp` also makes devices, and keeps the setuid bit. */
+/** A fake `docker`. Like the real `docker cp`, it creates device nodes and preserves the setuid bit. */
 const DOCKER = `#!/bin/sh
 [ "$1" = cp ] || exit 0
 mkdir -p "$4" && cd "$4" && mknod disk b 8 0 && touch app.js shell && chmod 4755 shell

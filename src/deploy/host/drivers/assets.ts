@@ -1,6 +1,7 @@
 /**
- * Gives a release the assets of another one, because a page of one can ask the other for its scripts. They
- * always come from a tree, and never from what an application has written.
+ * Adds one release's static assets to another release, because a page that was served by one release
+ * may request its scripts from the other. Assets are always taken from a release's file tree, never
+ * from files that the application wrote.
  */
 import { spawn } from 'node:child_process'
 import {
@@ -18,13 +19,17 @@ import { remove } from './disk.ts'
 import { isFile, listFolder, type LocalTree } from '../../protocol/drivers/tree.ts'
 import { runInLayer } from './writable-layers.ts'
 
-/** Sprockets, Propshaft and Vite keep their manifest beside the assets. Each release must see only its own. */
+/**
+ * Matches hidden files and asset manifests, which aren't shared between releases. Sprockets, Propshaft
+ * and Vite keep their manifest next to the assets, and each release must only see its own manifest.
+ */
 const MANIFEST = /(^|\/)\.|^[^/]*manifest[^/]*\.json$/i
 const OF_BUNDLER = new RegExp(`${HASHED}(m?js|css|wasm|woff2?|ttf|svg|png|jpe?g|webp|avif|gif)$`)
 
 /**
- * Adds the files of a tree's folder to the same folder of a writable layer, unless that has them. The
- * application can put links there, so its own user writes.
+ * Copies the assets in a directory of `tree` to the same directory in a writable layer, skipping files
+ * that already exist there. The files are written as the application's user, because the application
+ * could have placed symlinks in the layer.
  */
 export async function addToLayer(
   tree: LocalTree,
@@ -38,7 +43,8 @@ export async function addToLayer(
     .map(({ path }) => path.slice(prefix.length))
     .filter(path => !MANIFEST.test(path) && (!isSite || OF_BUNDLER.test(path)))
   if (root === undefined || paths.length === 0) return
-  appendFileSync(`${layer}/assets`, paths.map(path => `${prefix}${path}\0`).join('')) // these files are no data
+  // Record these files, so that they aren't mistaken for application data.
+  appendFileSync(`${layer}/assets`, paths.map(path => `${prefix}${path}\0`).join(''))
   const pack = spawn('tar', ['-C', root, '-c', '--null', '--verbatim-files-from', '-T', '-'], {
     stdio: ['pipe', 'pipe', 'ignore'],
   })
@@ -52,9 +58,10 @@ export async function addToLayer(
 }
 
 /**
- * Copies the assets out of an image, once. `docker cp` also makes an image's devices and setuid programs, so
- * only plain files are taken from its result.
- * @param folder gets `own/` with the image's files, and `served/` for the container
+ * Copies the assets out of an image, unless that was already done. Only regular files are kept, because
+ * `docker cp` also recreates the image's device nodes and setuid programs.
+ * @param folder The target directory. It gets an `own/` subdirectory with the image's files, and a
+ *   `served/` subdirectory for the container.
  */
 export async function copyOutOfImage(image: string, from: string, folder: string): Promise<void> {
   if (existsSync(folder)) return
@@ -74,7 +81,10 @@ export async function copyOutOfImage(image: string, from: string, folder: string
   }
 }
 
-/** Adds the assets of one image to those that the container of another one serves. See `copyOutOfImage`. */
+/**
+ * Adds one image's assets to the assets that another image's container serves. Both arguments are
+ * directories that `copyOutOfImage` created.
+ */
 export function addToServed(from: string, to: string): void {
   addFiles(`${from}/own`, `${to}/served`, path => !MANIFEST.test(path))
 }
@@ -91,7 +101,10 @@ function addFiles(from: string, to: string, isWanted: (path: string) => boolean)
   }
 }
 
-/** Follows links, but only inside of the tree. @returns undefined if there is no such folder */
+/**
+ * Resolves the symlinks in the path of a directory in a tree. Returns undefined if the directory
+ * doesn't exist or is outside the tree.
+ */
 function realFolderOf(tree: string, folder: string): string | undefined {
   const real = existsSync(`${tree}/${folder}`) ? realpathSync(`${tree}/${folder}`) : ''
   return `${real}/`.startsWith(`${realpathSync(tree)}/`) ? real : undefined

@@ -1,4 +1,7 @@
-/** Runs new databases during a build, as a deploy that never gets past its first stage (docs/decisions/0071). */
+/**
+ * Runs an application's new databases for the duration of a build. To the agent, this is a deploy that
+ * never gets past its first stage (docs/decisions/0071).
+ */
 import { poll } from '../../../base/tools/index.ts'
 import { apiRequest } from '../../../cluster/api/index.ts'
 import { fullNameOf } from '../../../cluster/tags/tags.ts'
@@ -24,7 +27,7 @@ export class BuildLease {
   readonly #socket: string
   #renewal: NodeJS.Timeout | undefined
   #emptyVolumes: readonly string[] = []
-  /** The number of the deploy that was complete at the start. */
+  /** The number of the last completed deploy at the time when the lease was opened. */
   #complete: number | undefined
 
   constructor(request: RequestFor<'startDatabases'>, data: DataPlace, socket: string) {
@@ -33,7 +36,10 @@ export class BuildLease {
     this.#socket = socket
   }
 
-  /** Resolves when the agent has the databases. Call `close` also after a failure. */
+  /**
+   * Takes the lease, and resolves once the agent has started the databases. The caller must call
+   * `close` even if this method fails.
+   */
   async open(signal: AbortSignal, onLine: (line: string) => void): Promise<void> {
     const { newVolumes, node: _, ...deploy } = this.#request
     const { lease, complete } = await this.#report()
@@ -52,8 +58,10 @@ export class BuildLease {
   }
 
   /**
-   * Stops the databases. The files that they have written outside of their volumes would stop the deploy, so they are set aside.
-   * @param hasFailed true also sets the new volumes aside, so that the next deploy can have another image or password
+   * Stops the databases. Any files that they wrote outside their volumes are set aside, because those
+   * files would otherwise block the deploy.
+   * @param hasFailed True if the build failed. The new volumes are then set aside too, so that the next
+   *   deploy can use a different image or password.
    */
   async close(hasFailed: boolean, onLine: (line: string) => void): Promise<void> {
     if (this.#renewal === undefined) return
@@ -77,14 +85,18 @@ export class BuildLease {
         : [],
     )
     const { lease, complete } = await this.#report()
-    if (lease || complete[0]?.number !== this.#complete) return // they belong to another deploy now
+    // The containers and volumes now belong to another deploy.
+    if (lease || complete[0]?.number !== this.#complete) return
     await setContainersAside(this.#data, [], { named: namedPathsIn(release), moved: [], onLine }, ids)
     if (!hasFailed) return
     for (const volume of this.#emptyVolumes.filter(name => !isBindMount(name)))
       await startOver(this.#data, volume, onLine)
   }
 
-  /** @returns false while the agent works on it */
+  /**
+   * Renews or closes the lease by sending its stage to the agent.
+   * @returns False while the agent is still working to reach that stage.
+   */
   async #tell(stage: 'prepared' | 'closed'): Promise<boolean> {
     const { number, release, node: job } = this.#request
     const request = { application: this.#data.application, number, release, job, stage }

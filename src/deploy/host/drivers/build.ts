@@ -1,4 +1,7 @@
-/** Runs the build commands of an application on this host, as a user that the running application cannot touch. */
+/**
+ * Runs an application's build commands on this host, as a separate user so that the running application
+ * can't interfere with the build.
+ */
 import { createHash } from 'node:crypto'
 import { chownSync, existsSync, mkdirSync, statSync, symlinkSync } from 'node:fs'
 import { posix } from 'node:path'
@@ -30,19 +33,25 @@ import type { Disk } from './disk.ts'
 
 interface BuildOptions extends Pick<RunOptions, 'onLine'> {
   readonly application: string
-  /** The folder of the build's layer. It is at the same path as the running application, because builds note their path. */
+  /**
+   * The directory of the build's writable layer. The build sees its files at the same path as the
+   * running application, because build tools often record absolute paths.
+   */
   readonly layer: string
-  /** The group of that layer. */
+  /** The ID of the group that owns the layer's directory. */
   readonly gid: number
   readonly user: Account
   readonly disk: Disk
   readonly signal: AbortSignal
 }
 
-/** The label of a build's scopes. */
+/** The label of the scopes in which build processes run. */
 export const BUILD_LABEL = 'build'
 
-/** The folders in HOME that stay for the next build. None of them has settings. */
+/**
+ * The cache directories in `HOME` that are kept for the next build. None of them contains configuration
+ * files.
+ */
 const CACHES = [
   '.npm/_cacache',
   '.local/share/pnpm/store',
@@ -58,16 +67,19 @@ const CACHES = [
   '.bun/install/cache',
   DOWNLOADS_CACHE,
 ]
-/** Matches the files that name dependencies. */
+/** Matches the names of files that list dependencies, such as lock files. */
 const DEPENDENCIES =
   /[.-]lock(b|\.json|\.yaml)?$|requirements.*\.(txt|in)$|(^|\/)((package|composer|npm-shrinkwrap)\.json|(pyproject|Cargo)\.toml|setup\.(py|cfg)|go\.(mod|sum)|pom\.xml|Gemfile|Pipfile)$/
-/** Caches never shrink by themselves, so they begin anew after this time. */
+/** The age after which the build caches are discarded, because they never shrink on their own. */
 const CACHES_MS = 30 * 86_400_000
 const LOCK_WAIT_MS = 3_600_000
 const KILL_MS = 60_000
 const KILLED = [137, null]
 
-/** Waits until no other build of this application runs here. */
+/**
+ * Takes the application's build lock on this host, waiting up to an hour for another build to finish.
+ * Dispose of the result to release the lock.
+ */
 export async function lockBuild(layer: string, signal: AbortSignal): Promise<Disposable> {
   const lock = await waitForLock(`${layer}.lock`, LOCK_WAIT_MS, systemClock, signal)
   if (lock === undefined) throw new Error('another build has been running here for an hour')
@@ -75,9 +87,10 @@ export async function lockBuild(layer: string, signal: AbortSignal): Promise<Dis
 }
 
 /**
- * Builds in a copy of the code. Only caches stay for the next build.
- * @param onBuilt gets a folder with the result, which only root has ever reached
- * @throws ProgramError, or the errors of `Disk.watch`
+ * Runs the build commands in a copy of the code. Only the caches are kept for the next build.
+ * @param onBuilt Called with a directory that contains the build output, and that only root has ever
+ *   had access to.
+ * @throws ProgramError, or any error of `Disk.watch`.
  */
 export async function runBuild<T>(
   code: LocalTree,
@@ -89,7 +102,7 @@ export async function runBuild<T>(
   const [app, home] = [`${layer}/current/app`, `${layer}/current/home`]
   const scratch = [app, home, `${layer}/current/tmp`, `${layer}/data`]
   const result = `${layer}/result`
-  await killAll(application, user, BUILD_LABEL) // those of a deploy that was killed
+  await killAll(application, user, BUILD_LABEL) // left over from a deploy that was killed
   const since = `${layer}/since-${cacheKeyOf(code, commands)}`
   const keepsCaches = existsSync(since) && Date.now() < statSync(since).mtimeMs + CACHES_MS
   await (keepsCaches ? removeBuilt(...scratch, result) : removeBuilt(layer))
@@ -113,9 +126,9 @@ export async function runBuild<T>(
 }
 
 /**
- * Kills the processes of an application, and waits for their end. Its containers run on.
- * @param label only in the scopes with this label
- * @throws if new processes keep coming
+ * Kills an application's processes and waits for them to exit. Its containers keep running.
+ * @param label Limits the scopes that are killed to those with this label.
+ * @throws Error if processes are still running after `KILL_MS`.
  */
 export async function killAll(application: string, user: Account, label?: string): Promise<void> {
   const attempt = async () =>
@@ -128,14 +141,22 @@ async function removeBuilt(...paths: readonly string[]): Promise<void> {
   for (const path of paths) await renameOrDelete({ delete: new AppDirectory(path) })
 }
 
-/** A dependency can poison a cache, and few tools would notice. So caches end with any change of the dependencies, as a Dockerfile's layers do. */
+/**
+ * Computes a cache key from the dependency files and the build commands. A malicious dependency could
+ * poison a cache without most tools noticing, so the caches are discarded whenever the dependencies
+ * change, like the layers of a Dockerfile.
+ */
 function cacheKeyOf({ entries }: LocalTree, commands: readonly BuildCommand[]): string {
   const lists = entries.flatMap(({ path, content }) => (DEPENDENCIES.test(path) ? [path, content] : []))
   const input = JSON.stringify([lists, commands.map(({ command }) => command)])
   return createHash('sha256').update(input).digest('hex').slice(0, 16)
 }
 
-/** HOME still belongs to root. The caches are beside it, so root never walks through a folder of the build. */
+/**
+ * Symlinks the cache directories into the build's `HOME`, which root still owns at this point. The
+ * caches are stored next to `HOME`, so that root never has to traverse a directory that the build
+ * controls.
+ */
 function linkCaches({ layer, user }: BuildOptions): void {
   for (const path of CACHES) {
     const [link, cache] = [`${layer}/current/home/${path}`, `${layer}/current/caches/${path}`]
@@ -145,7 +166,11 @@ function linkCaches({ layer, user }: BuildOptions): void {
   }
 }
 
-/** A build can pass an open folder to a process of another user. That one can put a link into a path at any time. */
+/**
+ * Copies the build output to a directory, reading it as the build user. Root must not read it directly,
+ * because a build can pass an open directory to another user's process, which could then insert a
+ * symlink at any time.
+ */
 async function takeResult(folder: string, options: BuildOptions): Promise<void> {
   const cwd = posix.resolve(options.layer, '../../current/app')
   const { argv, env } = inBuild({ command: ['tar', '-c', '.'], cwd }, options)
@@ -153,7 +178,10 @@ async function takeResult(folder: string, options: BuildOptions): Promise<void> 
   await run(scriptCommand('take-build.sh', folder, ...argv), { env, signal: options.signal, failure })
 }
 
-/** The application's services get the CPU before its build. */
+/**
+ * Returns the arguments and environment that run a command in the build's layer as the build user. The
+ * command gets a low CPU priority, so that it doesn't slow down the application's services.
+ */
 function inBuild(settings: Partial<ServiceSpec>, { application, layer, user }: BuildOptions) {
   const spec = makeServiceSpec('build', [], {
     ...settings,
@@ -174,13 +202,15 @@ async function runCommand(
   options: BuildOptions,
 ): Promise<void> {
   const { application, user, signal, onLine } = options
-  // Python then checks its compiled files by hash, so they stay equal from build to build.
+  // With `SOURCE_DATE_EPOCH` set, Python validates its compiled files by hash instead of by timestamp,
+  // so they are identical from build to build.
   const epoch = { SOURCE_DATE_EPOCH: String(Math.floor(Date.now() / 1_000)) }
   const { argv, env } = inBuild({ command, cwd, env: { ...epoch, ...own } }, options)
   const onExit = () => killAll(application, user, BUILD_LABEL)
-  const stop = () => void onExit().catch(() => undefined) // `run` tries again, and throws
+  const stop = () => void onExit().catch(() => undefined) // `run` calls `onExit` again and reports any error
   signal.addEventListener('abort', stop)
-  // The line that names the cause often comes long before the last ones, which the error shows.
+  // Scan every line for a missing package, because the error only shows the last lines of output and
+  // the cause often comes much earlier.
   let missingPackage: string | undefined
   const readLine = (line: string) => {
     missingPackage = adviseOnMissingPackage(line) ?? missingPackage

@@ -1,4 +1,7 @@
-/** Deletes data that the operator has named. No route of an agent leads here, so the cluster key is not enough. */
+/**
+ * Deletes the volumes and snapshots that the operator explicitly names. No API route of the agent calls
+ * this code, so having the cluster key isn't enough to delete data.
+ */
 import { existsSync } from 'node:fs'
 import { listContainers } from '../../../base/docker/index.ts'
 import { diskUsageOf, printable, UsageError } from '../../../base/tools/index.ts'
@@ -24,11 +27,16 @@ interface Context {
   readonly onLine: (line: string) => void
 }
 
-/** The name under which this host's restic repository can be deleted. */
+/** The name to pass to `deleteVolume` to delete the application's restic repository on this host. */
 export const REPOSITORY_NAME = 'backups/restic'
 const DOCKER_MS_MAX = 30_000
 
-/** @returns its size. @throws UsageError before anything is deleted; Docker's errors */
+/**
+ * Deletes a volume, or only checks that it could be deleted if `isDryRun` is set.
+ * @returns The volume's size in a dry run, if it can be measured.
+ * @throws UsageError, before deleting anything, if the volume doesn't exist, is in use or is a bind
+ *   mount. Docker's errors are passed on.
+ */
 export async function deleteVolume(
   place: DataPlace,
   { name, isDryRun }: RequestFor<'deleteVolume'>,
@@ -50,7 +58,7 @@ export async function deleteVolume(
   const volume = all.find(each => each.name === name)
   if (volume === undefined) throw new UsageError(`${application} has no volume ${printable(name)} here`)
   assertUnused(volume, place)
-  // Docker keeps a volume for as long as a stopped container has it.
+  // Docker refuses to delete a volume that any container uses, even a stopped one.
   const holders =
     name === DATA_DIR ? [] : await listContainers(volumes.docker, { volume: [volumes.sourceOf(name)] })
   const running = holders.find(({ State }) => State.Running)

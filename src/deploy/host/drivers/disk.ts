@@ -1,20 +1,24 @@
-/** The disk of a host, as a deploy uses it. */
+/** Manages the disk space that a deploy uses on a host. */
 import { existsSync, lstatSync, readdirSync, rmSync, statfsSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { formatBytes, run, succeeds, temporaryStorageOf } from '../../../base/tools/index.ts'
 
-/** A deploy leaves this much free. On a disk that is nearly full, it leaves half, so a small repair still fits. */
+/**
+ * The space that a deploy must leave free. On a nearly full disk, the reserve shrinks to half of the
+ * free space, but not below `bytesMin`, so that a small fix can still be deployed.
+ */
 const RESERVE = { bytes: 512 * 2 ** 20, bytesMin: 16 * 2 ** 20 }
 /**
- * The ballast holds room for a deploy on a full disk, as in CockroachDB. It is a folder with one large file, and with
- * empty files for their inodes. `unpack.sh` knows its name, too.
+ * The ballast reserves space that a deploy can free up when the disk is full, as in CockroachDB. It is
+ * a directory with one large file, plus empty files that reserve inodes. `unpack.sh` also refers to it
+ * by name.
  */
 const BALLAST = { name: '.ballast', share: 0.05, bytesMax: 2 ** 30, inodesMax: 5_000 }
 const FREE_INODES_MIN = 100
 const WATCH_MS = 100
 const RECENT_MS = 3_600_000
 
-/** Keeps one deploy from taking the last free space. Databases and logs need it. */
+/** Prevents a deploy from using up the last free disk space, which databases and logs need. */
 export class Disk {
   readonly #folder: string
   readonly #subject: string
@@ -22,7 +26,10 @@ export class Disk {
   readonly #reserve: number
   #freed = { bytes: 0, inodes: 0 }
 
-  /** @param folder has all applications. It may not exist yet */
+  /**
+   * @param folder The directory that contains all applications. It doesn't have to exist yet.
+   * @param subject Names the data that is being written, for error messages.
+   */
   constructor(folder: string, subject = 'the release') {
     this.#subject = subject
     this.#folder = existsSync(folder) ? folder : dirname(folder)
@@ -30,13 +37,16 @@ export class Disk {
     this.#reserve = Math.max(RESERVE.bytesMin, Math.min(RESERVE.bytes, this.#free() / 2))
   }
 
-  /** True if next to no space or no inodes are left. */
+  /** True if the disk is almost out of space or inodes. */
   get isFull(): boolean {
     const { files, ffree } = statfsSync(this.#folder)
     return this.#free() < RESERVE.bytesMin || (files > 0 && ffree < FREE_INODES_MIN)
   }
 
-  /** Gives the ballast's room to this deploy, if less than that is free. */
+  /**
+   * Deletes the ballast to make room for this deploy, if the disk has less free space or fewer free
+   * inodes than the ballast holds.
+   */
   freeBallast(): void {
     const held = this.#held()
     if (this.#free() >= held.bytes && statfsSync(this.#folder).ffree >= held.inodes) return
@@ -44,9 +54,13 @@ export class Disk {
     this.#freed = held
   }
 
-  /** Takes back what this deploy has freed. Beyond that, the ballast takes at most a quarter of the free room. */
+  /**
+   * Creates or grows the ballast. It reclaims what this deploy freed, but otherwise takes at most a
+   * quarter of the available space.
+   */
   async fillBallast(): Promise<void> {
-    if (temporaryStorageOf(this.#folder) === 'memory') return // the services need that
+    // A ballast would use memory that the services need.
+    if (temporaryStorageOf(this.#folder) === 'memory') return
     const { blocks, bsize, files, ffree } = statfsSync(this.#folder)
     const held = this.#held()
     const wanted = (unit: 'bytes' | 'inodes', total: number, spare: number) => {
@@ -59,11 +73,12 @@ export class Disk {
     if (bytes <= held.bytes && inodes <= held.inodes) return
     const script =
       'mkdir -p "$0" && cd "$0" && seq 1 "$1" | xargs -r touch && fallocate --length "$2" large'
-    // Some file systems cannot hold space. The deploy has succeeded anyway.
+    // Ignore a failure, because some file systems can't preallocate space, and the deploy has already
+    // succeeded.
     await succeeds(['sh', '-c', script, this.#ballast, String(inodes), String(bytes)])
   }
 
-  /** @throws if so many bytes do not fit */
+  /** Throws if writing this many bytes would leave less than the reserve free. */
   assertRoom(bytes: number): void {
     const free = this.#free()
     if (free - bytes < this.#reserve)
@@ -72,7 +87,10 @@ export class Disk {
       )
   }
 
-  /** Runs a step whose size nobody knows. Its signal aborts when the reserve is reached. */
+  /**
+   * Runs a step that writes an unknown amount of data, and aborts the step's signal if the free space
+   * drops below the reserve.
+   */
   async watch<T>(signal: AbortSignal, step: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const full = new AbortController()
     const check = () =>
@@ -108,12 +126,19 @@ export async function remove(...paths: readonly string[]): Promise<void> {
   await run(['rm', '-rf', '--one-file-system', '--', ...paths])
 }
 
+/**
+ * Returns the names of a directory's entries, the most recently modified first. Returns an empty list
+ * if the directory doesn't exist.
+ */
 export function newestFirst(folder: string): string[] {
   const names = existsSync(folder) ? readdirSync(folder) : []
   return names.sort((a, b) => changedAtMs(`${folder}/${b}`) - changedAtMs(`${folder}/${a}`))
 }
 
-/** True if it was made within the last hour. Another deploy may still work with it. */
+/**
+ * Returns true if the path was modified within the last hour, in which case another deploy may still be
+ * using it.
+ */
 export function isRecent(path: string): boolean {
   return Date.now() < changedAtMs(path) + RECENT_MS
 }

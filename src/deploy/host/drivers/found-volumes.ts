@@ -1,4 +1,4 @@
-/** Describes this host's volumes for the planner. It changes nothing. */
+/** Describes this host's volumes for the planner, without changing them. */
 import {
   hasFiles,
   measure,
@@ -16,10 +16,11 @@ import {
 import type { Agent } from '../../protocol/survey.ts'
 
 /**
- * Looks at the volumes in the table, and at those of the next release. If Docker doesn't answer, its volumes are left out.
- * @param next maps each volume of the next release to the pulled images that will run on it
- * @param measured the volumes whose size is needed
- * @param copied the volumes whose copy is already staged
+ * Inspects the volumes that are recorded on this host, and those that the next release uses. If Docker
+ * doesn't respond, its volumes are omitted.
+ * @param next Maps each volume of the next release to the images, already pulled, that will use it.
+ * @param measured The volumes whose size should be measured.
+ * @param copied The volumes for which a copy is already staged.
  */
 export async function findVolumes(
   place: DataPlace,
@@ -28,7 +29,8 @@ export async function findVolumes(
   copied: readonly string[] = [],
 ): Promise<Agent['found']> {
   const { stateDir, application, volumes } = place
-  volumes.readRecords() // a damaged file must stop the deploy, instead of hiding the volumes
+  // Throws if the file is damaged, which must stop the deploy rather than hide the volumes.
+  volumes.readRecords()
   const known = readVolumes(stateDir, application).volumes.map(({ name }) => name)
   const found: Agent['found'] = {}
   for (const name of new Set([...known, ...Object.keys(next)])) {
@@ -55,6 +57,10 @@ export async function findVolumes(
   return found
 }
 
+/**
+ * Checks whether the next release would use a volume with a different image. Returns `name` if an image
+ * name changed, `tag` if the database's tag now points to another image, and undefined otherwise.
+ */
 async function findNewImage({ docker }: Volumes, { record }: VolumeState, images: readonly string[]) {
   const tried = record?.images ?? []
   const server = tried.find(({ isServer }) => isServer)

@@ -10,7 +10,7 @@ import { LAYER_GIDS } from '../../../host/supervisor/index.ts'
 import { killAll } from './build.ts'
 import { HostFiles } from './host-files.ts'
 
-/** No real user has this id. */
+/** A user ID that no real user has. */
 const ID = 65_431
 const USER = { name: String(ID), uid: ID, gid: ID, groups: [ID], home: '/' }
 const [RUNNING, EARLIER, GONE] = ['a'.repeat(12), 'b'.repeat(12), 'c'.repeat(12)]
@@ -26,7 +26,7 @@ test('all processes of a layer end, also those in new sessions, but no other pro
   endings.push(async () => void database.kill())
   const ended = once(database, 'exit')
   const child = spawn('/bin/sh', ['-c', script], { uid: ID, gid: LAYER_GIDS.last, cwd: '/' })
-  const closed = once(child, 'close') // each of them holds the output open
+  const closed = once(child, 'close') // The output closes only after all of the processes have exited.
   await once(child.stdout, 'data')
   await killAll('no-such-application', USER)
   await closed
@@ -34,7 +34,10 @@ test('all processes of a layer end, also those in new sessions, but no other pro
   expect(await ended).toEqual([0, null])
 })
 
-/** Makes a host that names the releases `RUNNING` and `EARLIER`. Each release has a tree and a layer, from 1970. */
+/**
+ * Creates a host with three releases, of which only `RUNNING` and `EARLIER` are listed in its state
+ * file. Each release has a tree and a layer that were last modified in 1970.
+ */
 function setUp() {
   const files = new HostFiles(temporaryDirectory(), 'shop')
   const { paths } = files

@@ -1,4 +1,7 @@
-/** The users and files of one application on this host, as `muster receive` changes them. It runs as root. */
+/**
+ * Manages one application's system users and files on this host, on behalf of `muster receive`. This
+ * code runs as root.
+ */
 import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { basename, dirname } from 'node:path'
 import {
@@ -62,11 +65,21 @@ import { type Leaving, setContainersAside, setLayerAside } from './written-files
 type Work = Pick<RunOptions, 'onLine'> & { readonly signal: AbortSignal }
 
 const ROOT = { uid: 0, gid: 0 }
-/** Another deploy may have stored a release, and not offered it yet. So this many recent ones stay. */
+/**
+ * How many recent releases to keep even though no deploy refers to them, because another deploy may
+ * have stored a release but not offered it yet.
+ */
 const UNNAMED_MAX = 3
-/** The ids of the users. The usual system ids will not do: the images of PostgreSQL and Redis have 999, and could be signalled. */
+/**
+ * The range of user and group IDs for applications. The usual system range isn't safe, because the
+ * PostgreSQL and Redis images run as user 999, and an application with that ID could send signals to
+ * them.
+ */
 const IDS = { MIN: 60_001, MAX: LAYER_GIDS.first - 1 }
-/** The agent replaces a frozen server, so the new one must be frozen, too. */
+/**
+ * How often to freeze the application again, because the agent replaces frozen instances and the
+ * replacements must be frozen too.
+ */
 const FREEZE_MS = 100
 
 export class HostFiles {
@@ -98,7 +111,10 @@ export class HostFiles {
     this.#layers = new WritableLayers(this.paths, this.#disk)
   }
 
-  /** Makes the application's user and folders. Only root and that user can enter them. Makes room on a full disk. */
+  /**
+   * Creates the application's user and directories, which only root and that user can access. If the
+   * disk is full, frees the ballast to make room.
+   */
   async prepare(salt: string | undefined, isClean = false): Promise<void> {
     const { folder, current, releases, trees, layers } = this.paths
     this.#mustPrune = true
@@ -113,15 +129,17 @@ export class HostFiles {
       await run(['install', '-d', '-m', '750', '-g', user, folder, current])
       await run(['install', '-d', '-m', '700', releases, trees, layers])
     }
-    // Every process and every build gets DATA_DIR. If it was lost, the new directory doesn't match its record.
+    // Always create `DATA_DIR`, because every process and build uses it. If it was lost, the loss is
+    // still detected, because the new directory doesn't match the volume's record.
     this.data.volumes.createDataDir()
     await this.trees.removeUnfinished()
     if (salt !== undefined) await writeFileAtomic(this.paths.salt, salt)
   }
 
   /**
-   * Returns the receiver of a tree. The application's user owns the tree `app`, or it could not write in its layer.
-   * @param isNew true drops an earlier attempt
+   * Returns the receiver that writes a file tree to this host. The `app` tree is owned by the
+   * application's user, because otherwise that user couldn't write to its layer.
+   * @param isNew True to discard an earlier attempt to receive the tree.
    */
   receiverOf(tree: string, isNew = false): TreeReceiver {
     const known = isNew ? undefined : this.#receivers.get(tree)
@@ -131,9 +149,9 @@ export class HostFiles {
   }
 
   /**
-   * Builds a tree from the code, unless another deploy has done that.
-   * @param request.prefix the name of the result, without its digest
-   * @returns the name of the result
+   * Builds a file tree from the code, unless another deploy has already built it.
+   * @param request.prefix The name of the resulting tree, without its digest.
+   * @returns The full name of the resulting tree.
    */
   async build({ code, commands, prefix, only }: RequestFor<'build'>, work: Work): Promise<string> {
     const layer = this.paths.layer('build')
@@ -163,7 +181,10 @@ export class HostFiles {
     }
   }
 
-  /** Creates the volumes of a release. A lost one stays lost, unless the operator has accepted its loss. */
+  /**
+   * Creates the volumes that a release needs. A volume that was lost isn't recreated, unless the
+   * operator has accepted the loss.
+   */
   async createVolumes(
     { release, acceptsLoss = [], leftovers = [] }: RequestFor<'store'>,
     onLine: Leaving['onLine'],
@@ -179,14 +200,16 @@ export class HostFiles {
     const names = new Set(mounts.map(({ volume }) => volume))
     for (const name of names)
       await volumes.create(name, acceptsLoss.includes(name)).catch(failure => {
-        // A Docker that is down must not stop a deploy of processes. The first start creates the volume then.
+        // Ignore failures for Docker volumes, so that processes can still be deployed while Docker is
+        // down. The volume is then created when its service first starts.
         if (name === DATA_DIR) throw failure
       })
   }
 
   /**
-   * Makes a release ready to start: it gets its images and secrets, an empty writable layer, and the assets of the
-   * release before it. The running release gets the new assets.
+   * Prepares a release to be started. It loads the release's images, writes its secrets, creates an
+   * empty writable layer, and adds the previous release's assets. The new assets are also added to the
+   * running release.
    */
   async activate(
     {
@@ -201,7 +224,7 @@ export class HostFiles {
     const [running, tried] = [report.complete[0], report.lease].map(
       deploy => deploy && this.#read(deploy.release),
     )
-    for (const tree of trees) await this.#load(tree, work) // `docker image prune` may have removed it
+    for (const tree of trees) await this.#load(tree, work) // `docker image prune` may have removed the image
     await this.#writeSecrets(release)
     const isInUse = [running, tried].some(other => other?.writableLayer === writableLayer)
     if (writableLayer !== undefined && !isInUse) {
@@ -221,7 +244,7 @@ export class HostFiles {
     if (running?.writableLayer !== undefined) this.#layers.keep(running.writableLayer)
   }
 
-  /** True if a release still has its file, its trees and its writable layer. */
+  /** Returns true if a release's file, trees and writable layer all still exist on this host. */
   isReady(id: string): boolean {
     const release = this.#read(id)
     if (release === undefined) return false
@@ -230,33 +253,42 @@ export class HostFiles {
     return [...trees.map(this.paths.tree), ...layers].every(path => existsSync(path))
   }
 
-  /** Kills what is left of the application's processes. Its services must have stopped. */
+  /** Kills any remaining processes of the application. Its services must already be stopped. */
   async killProcesses(): Promise<void> {
     await killAll(this.#application, this.#user())
     this.#thaw()
   }
 
-  /** Sets all written files aside, and removes the containers. Nothing of the application may run. */
+  /**
+   * Sets aside all files that the application wrote outside its volumes, and removes its containers.
+   * The application must be completely stopped.
+   */
   async setAside(leaving: Leaving): Promise<void> {
     const layer = lastLayerOf(this.data)
     if (layer !== undefined) await this.#setLayerAside(layer, leaving)
     if (this.#hasContainers()) await setContainersAside(this.data, [], leaving)
   }
 
-  /** Deletes PHP's sessions, which outlast a release. */
+  /** Deletes the application's PHP sessions, which otherwise persist from one release to the next. */
   async deleteSessions(): Promise<void> {
     const sessions = sessionsFolderOf(this.#application)
     if (sessions !== undefined) await renameOrDelete({ deleteContents: new AppDirectory(sessions) })
   }
 
-  /** Keeps the agent from running the services of the complete deploy. */
+  /**
+   * Sets or removes the fence, a file that stops the agent from running the services of the last
+   * completed deploy.
+   */
   async setFence(isFenced: boolean): Promise<void> {
     if (!isFenced) return await remove(this.paths.fence)
     this.#disk.freeBallast()
     await writeFileAtomic(this.paths.fence, String(this.#saved().complete[0]?.number))
   }
 
-  /** Ends all that can write, without the agent. */
+  /**
+   * Stops all of the application's containers and processes directly, without involving the agent, so
+   * that nothing can write to its volumes.
+   */
   async stopWriters(): Promise<void> {
     const containers = this.#hasContainers() ? [...(await containersOf(this.data)).values()].flat() : []
     for (const { Id, State } of containers)
@@ -265,13 +297,16 @@ export class HostFiles {
     await killAll(this.#application, this.#user())
   }
 
-  /** Deletes the caches of the builds. */
+  /** Deletes the build caches. */
   async forgetBuilds({ signal }: Work): Promise<void> {
     using _lock = await lockBuild(this.paths.layer('build'), signal)
     await renameOrDelete({ delete: new AppDirectory(this.paths.layer('build')) })
   }
 
-  /** Removes what a deploy has left that has failed, or whose laptop is gone. */
+  /**
+   * Cleans up at the end of the session, including anything left by a deploy that failed or lost its
+   * connection to the user's machine.
+   */
   async close(): Promise<void> {
     this.#thaw()
     await this.transfers.close()
@@ -280,16 +315,21 @@ export class HostFiles {
     if (this.#isPrepared) await this.#disk.fillBallast()
   }
 
-  /** Deletes the releases, layers, trees and images that the agent no longer names. Their written files are set aside. */
+  /**
+   * Deletes the releases, layers, trees and images that the agent no longer refers to. Any files that
+   * the application wrote in them are set aside first.
+   */
   async prune(onLine: Leaving['onLine'] = () => {}): Promise<void> {
     this.#mustPrune = false
     const { complete, offers, ids } = this.#saved()
-    // Without the file of the active release, nobody knows which tree and layer are in use.
+    // Prune nothing if the active release's file is unreadable, because it is then unknown which trees
+    // and layer are in use.
     if (complete[0] !== undefined && this.#read(complete[0].release) === undefined) return
     await this.#rememberVolumes()
     const running = readRunning(this.#stateDir, this.#application)
     const leaving = { named: namedPathsIn(running), moved: [], onLine }
-    // After a stop, the next deploy must still find the written files.
+    // Keep the most recent layer even if the application is stopped, because the next deploy must still
+    // find the files that were written to it.
     const last = lastLayerOf(this.data)
     const setAside = async (layer: string) =>
       basename(layer) !== basename(last ?? '') && (await this.#setLayerAside(layer, leaving))
@@ -320,13 +360,16 @@ export class HostFiles {
     await pruneRuntimes(dirname(this.paths.folder))
   }
 
-  /** A container can have any user, so all may read a file. Its folder keeps the users of this host out. */
+  /**
+   * Writes the release's secret files. They are world-readable because a container can run as any user,
+   * and the permissions of their directory keep this host's other users out.
+   */
   async #writeSecrets({ secretFiles = {} }: Release): Promise<void> {
     for (const [name, value] of Object.entries(secretFiles)) {
       const path = `${this.paths.secrets}/${name}`
       mkdirSync(this.paths.secrets, { recursive: true, mode: 0o700 })
       if (!statSync(path, { throwIfNoEntry: false })?.isFile()) {
-        await remove(path) // the engine makes a folder in the place of a lost file
+        await remove(path) // Docker creates a directory in place of a missing bind-mounted file
         await writeFileAtomic(path, value)
       }
       chmodSync(path, 0o444)
@@ -334,7 +377,11 @@ export class HostFiles {
     }
   }
 
-  /** A release is stored before its secrets, so those of another deploy stay. So does a file that is being written. */
+  /**
+   * Deletes the secret files that no stored release uses. A concurrent deploy's secrets are safe
+   * because a release is stored before its secrets are written. Names are matched by substring, so that
+   * a temporary file that is still being written is kept too.
+   */
   async #pruneSecrets(): Promise<void> {
     const names = newestFirst(this.paths.secrets)
     const used = this.#stored().flatMap(({ secretFiles = {} }) => Object.keys(secretFiles))
@@ -342,7 +389,10 @@ export class HostFiles {
       if (!used.some(file => name.includes(file))) await remove(`${this.paths.secrets}/${name}`)
   }
 
-  /** Saves the table of volumes, so that it outlasts the releases from which it was read. */
+  /**
+   * Saves the list of volumes, so that it survives the deletion of the releases from which it was
+   * derived.
+   */
   async #rememberVolumes(): Promise<void> {
     const table = readVolumes(this.#stateDir, this.#application)
     if (table.volumes.length > 0) await writeFileAtomic(this.paths.volumes, JSON.stringify(table))
@@ -365,7 +415,10 @@ export class HostFiles {
     return newestFirst(this.paths.releases).flatMap(file => this.#read(file.replace('.json', '')) ?? [])
   }
 
-  /** Pauses the application until `killProcesses`. Otherwise an intruder would at once take the space and the tasks that the build needs. */
+  /**
+   * Freezes the application's processes until `killProcesses` is called. Otherwise an intruder could
+   * immediately use up the disk space and process slots that the build needs.
+   */
   async #freeze(): Promise<void> {
     const application = this.#application
     const freeze = () => {
@@ -387,7 +440,11 @@ export class HostFiles {
     setFrozen(findScopes({ application: this.#application }), false)
   }
 
-  /** Missing assets cost old pages their scripts for a moment. That must not block a deploy or a rollback. */
+  /**
+   * Shares static assets between the new release and its predecessors. A failure to add them only
+   * causes a warning, because briefly missing scripts on already open pages must not block a deploy or
+   * a rollback.
+   */
   async #shareAssets(plan: AssetsPlan, release: Release, running: Release | undefined, work: Work) {
     const { folder, tree, earlier } = plan
     const image = imageNameOf(this.#application, tree)
@@ -419,7 +476,8 @@ export class HostFiles {
     await this.#loads.run(async () => {
       if (await succeeds(['docker', 'image', 'inspect', image])) return
       const { folder, entries } = this.trees.open(tree)
-      // A file with a second link is also in an earlier image, so the engine has it. The engine may use another disk.
+      // Only count files with a single hard link, because the others also belong to an earlier image
+      // that Docker already has. This is only an estimate, since Docker may use a different disk.
       const added = entries.filter(
         ({ path, bytes }) => bytes > 0 && statSync(`${folder}/${path}`).nlink === 1,
       )
@@ -431,7 +489,10 @@ export class HostFiles {
     })
   }
 
-  /** Returns the agent's deploys, and the ids of all releases that it names. */
+  /**
+   * Returns the agent's completed and offered deploys, and the IDs of all the releases that it still
+   * refers to.
+   */
   #saved() {
     const { complete, offers, databases } = readSaved(this.#stateDir, this.#application)
     const ids = [...complete, ...offers]
@@ -467,7 +528,7 @@ export class HostFiles {
     ])
     if (known === undefined)
       await run(['useradd', ...kind, ...ids, ...home, ...more, name]).catch((failure: unknown) => {
-        if (findAccount(name) === undefined) throw failure // another deploy may have made it
+        if (findAccount(name) === undefined) throw failure // another deploy may have created the user
       })
     const account = known ?? findAccount(name)
     if (account === undefined || account.uid === 0)
@@ -480,13 +541,16 @@ function appOf({ trees = [] }: Release): string {
   return trees.find(name => partOf(name) === 'app') ?? ''
 }
 
-/** Deletes the runtimes of this host that no release names. A recent one may belong to a deploy that still builds. */
+/**
+ * Deletes the runtimes on this host that no release refers to. Recently installed runtimes are kept,
+ * because they may belong to a deploy that is still building.
+ */
 async function pruneRuntimes(applicationsFolder: string): Promise<void> {
   const old = newestFirst(RUNTIMES_FOLDER).filter(
     name => runtimeOf(name.replace(/\.new$/, '')) && !isRecent(`${RUNTIMES_FOLDER}/${name}`),
   )
   if (old.length === 0) return
-  // The text of a damaged release still counts.
+  // Search the release files as plain text, so that a damaged release still protects its runtimes.
   const releases = readdirSync(applicationsFolder).flatMap(name => {
     const folder = `${applicationsFolder}/${name}/releases`
     return newestFirst(folder).flatMap(file =>
@@ -495,7 +559,8 @@ async function pruneRuntimes(applicationsFolder: string): Promise<void> {
   })
   for (const name of old.filter(each => !releases.some(text => text.includes(`"${each}"`)))) {
     const path = `${RUNTIMES_FOLDER}/${name}`
-    if (!name.endsWith('.new')) await run(['mv', '-T', path, `${path}.new`]) // half of it must not count as installed
+    // Rename first, so that a half-deleted runtime doesn't look installed.
+    if (!name.endsWith('.new')) await run(['mv', '-T', path, `${path}.new`])
     await remove(path, `${path}.new`)
   }
 }

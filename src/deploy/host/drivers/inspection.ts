@@ -1,4 +1,7 @@
-/** This host's part of `muster status` and `muster doctor`. It changes nothing. */
+/**
+ * Collects this host's part of the output of `muster status` and `muster doctor`, without changing
+ * anything.
+ */
 import { messageOf } from '../../../base/tools/index.ts'
 import { apiRequest } from '../../../cluster/api/index.ts'
 import { readPublicIps, readReleaseIfAny } from '../../../replicas/applications/index.ts'
@@ -6,7 +9,11 @@ import { askForChecks } from '../../../operator/diagnostics/checks.ts'
 import type { Inspection } from '../../protocol/operations.ts'
 import { observeNetwork } from './network.ts'
 
-/** @throws if the agent does not answer */
+/**
+ * Asks the local agent for the application's status, the cluster's members and, if `withChecks` is set,
+ * the results of the doctor's checks.
+ * @throws Error if the agent doesn't respond.
+ */
 export async function inspectHost(
   socket: string,
   application: string,

@@ -1,4 +1,7 @@
-/** The addresses and the WireGuard tunnel of this host, as `muster receive` sees and changes them. It runs as root. */
+/**
+ * Inspects this host's addresses and configures its WireGuard tunnel, on behalf of `muster receive`.
+ * This code runs as root.
+ */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { existsSync, mkdirSync, readFileSync } from 'node:fs'
@@ -25,21 +28,30 @@ const FOLDER = '/etc/wireguard'
 const PATHS = {
   key: `${FOLDER}/${TUNNEL}.key`,
   config: `${FOLDER}/${TUNNEL}.conf`,
-  /** All that the next deploy must know. WireGuard's own file has no room for it. */
+  /**
+   * Everything that the next deploy needs to know about the tunnel. It is a separate file because
+   * WireGuard's configuration has no fields for this data.
+   */
   state: '/etc/muster/tunnel.json',
 }
 const UNIT = `wg-quick@${TUNNEL}`
 const FIRST_PORT = 51_820
-/** A path can drop large packets without a word, whatever the interfaces say. Tailscale takes this size, too. */
+/**
+ * A conservative MTU, because a network path can silently drop large packets regardless of what the
+ * interfaces report. Tailscale uses the same value.
+ */
 const MTU = 1_280
-/** WireGuard repeats a handshake each 5 s. */
+/**
+ * How long to wait for handshakes. WireGuard retries a handshake every 5 seconds, so this allows for
+ * three retries.
+ */
 const HANDSHAKE_MS = 16_000
 const DIAL_MS = 3_000
 
 /** Describes this host's network. Changes nothing. */
 export async function observeNetwork(): Promise<Survey['network']> {
   const all = networkInterfaces()
-  // A balancer keeps its shared addresses on `lo`.
+  // Exclude the addresses on `lo`, because that is where a load balancer keeps its virtual IPs.
   const isOwn = (ip: string) => !all['lo']?.some(({ address }) => address === ip)
   const tunnel = readTunnel()
   return {
@@ -50,7 +62,10 @@ export async function observeNetwork(): Promise<Survey['network']> {
   }
 }
 
-/** Answers each connection with `word`, until the signal aborts. Its port is that of gossip, if that is free. */
+/**
+ * Listens for TCP connections and responds to each with `word`, until the signal aborts. It uses the
+ * gossip port if that is free, and a random port otherwise.
+ */
 export async function listenForDial(word: string, signal: AbortSignal): Promise<{ port: number }> {
   const server = createServer(socket => socket.on('error', () => undefined).end(word)).unref()
   await once(server.listen({ port: GOSSIP_PORT, signal }), 'listening').catch(() =>
@@ -59,7 +74,12 @@ export async function listenForDial(word: string, signal: AbortSignal): Promise<
   return { port: (server.address() as AddressInfo).port }
 }
 
-/** Finds the first address at which a host answers with `word`. @returns it, and this host's address on that way */
+/**
+ * Connects to each of `ips`, to find one at which the other host responds with `word` (see
+ * `listenForDial`).
+ * @returns The first such address as `ip`, and this host's address on that connection as `from`.
+ *   Undefined if no address responds.
+ */
 export async function dial(ips: readonly string[], port: number, word: string) {
   const ask = async (ip: string) => {
     const socket = connect({ host: ip, port, signal: AbortSignal.timeout(DIAL_MS) })
@@ -70,7 +90,9 @@ export async function dial(ips: readonly string[], port: number, word: string) {
   return (await Promise.all(ips.map(ip => ask(ip).catch(() => [])))).flat()[0]
 }
 
-/** Makes this host's key, which never leaves it. */
+/**
+ * Generates this host's private WireGuard key, unless it already exists. The key never leaves the host.
+ */
 export async function makeTunnelKey(): Promise<void> {
   mkdirSync(FOLDER, { recursive: true, mode: 0o700 })
   if (!existsSync(PATHS.key)) await writeFileAtomic(PATHS.key, await run(['wg', 'genkey']), 0o600)
@@ -82,7 +104,10 @@ function readTunnel(): Tunnel | undefined {
     : undefined
 }
 
-/** Returns the public key and a free port, for a host that has no tunnel yet. */
+/**
+ * Returns this host's public key and a free UDP port, for setting up its first tunnel. Returns
+ * undefined if there is no key or WireGuard isn't installed.
+ */
 async function readTunnelKey(): Promise<Survey['network']['tunnelKey']> {
   if (!existsSync(PATHS.key) || !hasProgram('wg')) return undefined
   const publicKey = await run(['wg', 'pubkey'], { input: readFileSync(PATHS.key, 'utf8') })
@@ -91,12 +116,16 @@ async function readTunnelKey(): Promise<Survey['network']['tunnelKey']> {
   return { publicKey: publicKey.trim(), port }
 }
 
-/** Starts the tunnel, now and at each boot, or changes its peers. The other peers notice nothing. @throws ProgramError */
+/**
+ * Starts the tunnel and enables it at boot, or updates the peers of a running tunnel without disturbing
+ * the unchanged ones.
+ * @throws ProgramError
+ */
 export async function configureTunnel(tunnel: Tunnel): Promise<void> {
   const before = readTunnel()
   await writeFileAtomic(PATHS.config, configOf(tunnel), 0o600)
   const failure = shell`WireGuard failed to start. To see why, run this on the host: journalctl -u ${UNIT}`
-  // A reload changes no address.
+  // Restart the tunnel if its address changed, because a reload doesn't apply a new address.
   const isUp = before?.self.ip === tunnel.self.ip && (await succeeds(['wg', 'show', TUNNEL]))
   const overrides = `/etc/systemd/system/${UNIT}.service.d`
   mkdirSync(overrides, { recursive: true })
@@ -104,7 +133,7 @@ export async function configureTunnel(tunnel: Tunnel): Promise<void> {
   await run(['systemctl', 'daemon-reload'])
   await run(['systemctl', isUp ? 'reload-or-restart' : 'restart', UNIT], { failure })
   await run(['systemctl', 'enable', UNIT])
-  // A reload neither adds nor removes a route.
+  // Update the routes by hand, because a reload neither adds nor removes them.
   for (const { ip } of before?.peers ?? [])
     if (!tunnel.peers.some(peer => peer.ip === ip))
       await succeeds(['ip', 'route', 'del', ip, 'dev', TUNNEL])
@@ -114,7 +143,10 @@ export async function configureTunnel(tunnel: Tunnel): Promise<void> {
   await writeFileAtomic(PATHS.state, JSON.stringify(tunnel, undefined, 2))
 }
 
-/** Waits for a handshake with these peers. @returns the public keys of those without one */
+/**
+ * Waits up to `HANDSHAKE_MS` for a WireGuard handshake with each of the given peers.
+ * @returns The public keys of the peers that didn't complete a handshake.
+ */
 export async function awaitHandshakes(keys: readonly string[], signal: AbortSignal): Promise<string[]> {
   let silent = [...keys]
   const haveAll = async () => {
@@ -134,7 +166,8 @@ function configOf({ self, peers }: Tunnel): string {
     `ListenPort = ${self.port}`,
     `Address = ${self.ip}/${self.isInside ? 24 : 32}`,
     `MTU = ${MTU}`,
-    // While the tunnel is down, its packets must not take the default route.
+    // Add an `unreachable` route, so that packets for the tunnel's subnet don't take the default route
+    // while the tunnel is down.
     ...[self, ...peers]
       .filter(({ isInside }) => isInside)
       .slice(0, 1)
@@ -147,13 +180,16 @@ function configOf({ self, peers }: Tunnel): string {
       `PublicKey = ${peer.publicKey}`,
       `AllowedIPs = ${peer.ip}/32`,
       ...(ip === undefined ? [] : [`Endpoint = ${formatAddress({ ip, port: peer.port })}`]),
-      'PersistentKeepalive = 25', // keeps the way open through NAT
+      'PersistentKeepalive = 25', // keeps NAT mappings open
     ]
   })
   return [own, ...others].map(lines => `${lines.join('\n')}\n`).join('\n')
 }
 
-/** Returns the IPv4 networks that this host has a route to, such as `10.0.0.0/8`. The default route is none. */
+/**
+ * Returns the IPv4 networks that this host has a route to, such as `10.0.0.0/8`. The default route and
+ * the tunnel's own routes are excluded.
+ */
 function routes(): string[] {
   const rows = readFileSync('/proc/net/route', 'utf8').trim().split('\n').slice(1)
   return rows.flatMap(row => {

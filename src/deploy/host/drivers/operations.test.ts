@@ -1,5 +1,6 @@
 /**
- * The operations of a deploy, against a stand-in for the agent. A late response takes 10 seconds.
+ * Tests the operations of a deploy against a fake agent. It takes 10 seconds for a request to that
+ * agent to time out.
  * @module-tag system
  */
 import { once } from 'node:events'
@@ -20,7 +21,7 @@ test('a restore continues if the agent answers the first status request too late
   onTestFinished(() => agent.close().closeAllConnections())
 
   const host = new HostState('shop', socket)
-  // The application has no user on this machine, and so no processes.
+  // The application has no user on this machine, so there are no processes to kill.
   Object.assign(await host.files(), { async killProcesses() {} })
   const vacated = HANDLERS.vacate(
     { isClean: false, named: {}, keepsFiles: true },

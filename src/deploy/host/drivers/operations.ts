@@ -86,17 +86,20 @@ export interface OperationContext {
   readonly application: string
   readonly socket: string
   readonly host: HostState
-  /** Aborted when the laptop is gone. */
+  /** Aborts when the user's machine cancels the operation or disconnects. */
   readonly signal: AbortSignal
   readonly onLine: (line: string) => void
   readonly onReport: (report: DeployReport) => void
 }
 
-/** The state of one `muster receive`. */
+/** The state that one `muster receive` process keeps between operations. */
 export class HostState {
   listening = new AbortController()
   buildLease: BuildLease | undefined
-  /** Maps each release that was stored, and not yet offered, to the last deploy that had changed the volumes by then. */
+  /**
+   * The releases that were stored but not offered yet. Each release ID maps to the number of the last
+   * deploy that had changed the volumes when the release was stored.
+   */
   readonly stored = new Map<string, number>()
   readonly #application: string
   readonly #socket: string
@@ -107,7 +110,11 @@ export class HostState {
     this.#socket = socket
   }
 
-  /** @param usualDir counts if no agent answers */
+  /**
+   * Returns the application's `HostFiles`. The first call asks the agent for the state directory.
+   * @param usualDir The state directory to assume if the agent doesn't respond. Without it, the call
+   *   fails in that case.
+   */
   async files(usualDir?: string): Promise<HostFiles> {
     const [application, socket] = [this.#application, this.#socket]
     if (this.#files !== undefined) return this.#files
@@ -122,15 +129,19 @@ export class HostState {
   }
 
   async close(): Promise<void> {
-    await this.buildLease?.close(false, () => {}).catch(() => undefined) // the lease also ends by itself
+    // Errors are harmless, because the lease also expires on its own.
+    await this.buildLease?.close(false, () => {}).catch(() => undefined)
     await this.#files?.close()
   }
 }
 
 const FOLLOW_WAIT_MS = 5_000
-/** An intruder can draw a stop out. After this time, the processes are killed. */
+/**
+ * How long a clean deploy waits for the services to stop before it kills their processes, because an
+ * intruder could delay the stop indefinitely.
+ */
 const CLEAN_STOP_MS = 15_000
-/** After this time, an agent counts as frozen. */
+/** An agent that doesn't respond within this time is considered to be hung. */
 const SILENT_MS = 5_000
 const AGENT_WAIT_MS = 60_000
 
@@ -186,7 +197,7 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
     void (await apiRequest(socket, 'POST /internal/build-progress', { application, body })),
   store,
   async offer(request, { application, socket, host }) {
-    host.stored.delete(request.release) // another attempt needs a fresh writable layer
+    host.stored.delete(request.release) // a retry must store the release again, to get a fresh writable layer
     await apiRequest(socket, 'POST /internal/offer', { ...request, application })
   },
   begin: (request, { application, socket }) =>
@@ -286,7 +297,8 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
       const { moving, cutOff, isComplete } = await apiRequest(socket, 'GET /internal/old-transfers', {
         application,
       })
-      // If nothing was waited for, the switch has already reported what it cut off.
+      // If this operation never had to wait, report no cut-off transfers, because the switch has
+      // already reported them.
       if (moving === 0 && (isComplete || shown === 0)) return { cutOff: shown === 0 ? 0 : cutOff }
       if (moving > 0 && moving !== shown) {
         shown = moving
@@ -303,7 +315,10 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
 
 const TRANSFERS_POLL_MS = 2_000
 
-/** Waits until no other deploy sets this host up. */
+/**
+ * Runs `work` while holding the install lock, so that only one deploy at a time changes this host's
+ * setup.
+ */
 async function alone<T>({ signal }: OperationContext, work: () => Promise<T>): Promise<T> {
   using _lock = await waitForLock(INSTALL_LOCK, Number.POSITIVE_INFINITY, systemClock, signal)
   return await work()
@@ -335,7 +350,8 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
     publicIps: readPublicIps(stateDir),
     salt: existsSync(files.paths.salt) ? readFileSync(files.paths.salt, 'utf8') : undefined,
     trees: files.trees.names(),
-    // The end of another deploy may have deleted a release, and swapped contents may lack a path that it needs.
+    // Only report a stored release if it is still usable. Another deploy may have deleted it when it
+    // finished, or replaced a volume with contents that lack a path that the release needs.
     stored: [...context.host.stored].flatMap(([id, deploy]) =>
       deploy === volumes.deploy && files.isReady(id) ? id : [],
     ),
@@ -379,7 +395,8 @@ async function init(given: RequestFor<'init'>, { socket }: OperationContext) {
       `${hostname()} cannot reach ${cluster.peer}. Open ports 7946 (TCP and UDP), 7947 and 20000 to 32767 between the hosts. If they use a tunnel, allow its whole interface instead, for example with: ufw allow in on muster. If the hosts should connect through different addresses, set those addresses as cluster.bind in "hosts"`,
     )
   await configureHost(options).catch((failure: unknown) => {
-    // Its message says that nothing was changed, but packages were installed.
+    // Replace the message of an `InitRefusedError`, which says that nothing was changed, because this
+    // deploy has already installed packages.
     throw failure instanceof InitRefusedError
       ? new Error(failure.problems.map(sentenceFor).join('\n'))
       : failure
@@ -398,7 +415,8 @@ async function setPublicIps(
   const { stateDir } = await hostOf(context)
   await writeFileAtomic(publicIpsFileOf(stateDir), JSON.stringify(request))
   context.onLine(`its public address is ${request.ips.join(' and ')}`)
-  // The agent reads the file together with the release that has the hook.
+  // Offer each release that has a failover hook again, because the agent only reads the public IPs file
+  // when it loads such a release.
   for (const application of applicationsIn(stateDir)) {
     if (readRunning(stateDir, application)?.settings.balancer?.['failover'] === undefined) continue
     const release = readSaved(stateDir, application).complete[0]?.release ?? ''
@@ -425,9 +443,11 @@ async function store(request: RequestFor<'store'>, context: OperationContext): P
   if (stored === undefined || isReplaced) await write(release)
   const offer = { application, release: id, keepsDatabases }
   try {
-    // The agent comes first, because it refuses a hook that others than root can change.
+    // Let the agent validate the release before `checkHook` runs the hook, because the agent rejects a
+    // hook that users other than root can modify.
     await apiRequest(socket, 'POST /internal/offer', offer)
-    if (!keepsDatabases) await checkHook(release, running, host.node, context) // a rollback needs no provider
+    // A rollback must not depend on the hook's provider.
+    if (!keepsDatabases) await checkHook(release, running, host.node, context)
   } catch (failure) {
     if (stored !== undefined && isReplaced) await write(stored)
     throw failure
@@ -439,6 +459,10 @@ async function store(request: RequestFor<'store'>, context: OperationContext): P
   context.host.stored.set(id, deploy)
 }
 
+/**
+ * Waits for the application's services to stop, and kills any remaining processes. Unless `keepsFiles`
+ * is set, it then sets aside the files that the application wrote outside its volumes.
+ */
 async function vacate(
   { isClean, named, keepsFiles }: RequestFor<'vacate'>,
   context: OperationContext,
@@ -459,7 +483,7 @@ async function vacate(
   if (!keepsFiles) await files.setAside({ named, moved: [], onLine })
 }
 
-/** True if neither a service nor a scheduled run of the application is left. */
+/** Returns true if the application has no services and no scheduled runs left on this host. */
 async function isStopped(
   { application, socket }: OperationContext,
   stateDir: string,
@@ -471,7 +495,11 @@ async function isStopped(
   )
 }
 
-/** `docker system prune` deletes stopped containers, and can delete unused volumes. So the data of a removed application is copied. */
+/**
+ * If the application was removed, saves its volumes as pinned snapshots and sets aside the files in its
+ * containers. Otherwise `docker system prune` could destroy that data, because it deletes stopped
+ * containers and can delete unused volumes.
+ */
 async function keepIfRemoved(context: OperationContext): Promise<void> {
   const { host, application, signal, onLine } = context
   const files = await host.files()
@@ -509,7 +537,12 @@ async function keepIfRemoved(context: OperationContext): Promise<void> {
   }
 }
 
-/** Makes sure that no deploy after `stop` can still complete here. @throws if one is running, or has completed elsewhere */
+/**
+ * Withdraws the offers of all deploys whose number is higher than `stop`, so that none of them can
+ * still complete on this host.
+ * @throws Error if a deploy is running here, or if one of those deploys has already completed on
+ *   another host.
+ */
 async function withdrawOffers(stop: number, context: OperationContext): Promise<void> {
   const { application, socket } = context
   const { application: report, node: job } = await hostOf(context)
@@ -560,7 +593,11 @@ async function backUp({ volume }: RequestFor<'backUp'>, context: OperationContex
   context.onLine(`the volume ${volume} was backed up to the pinned snapshot ${shortIdOf(latest)}`)
 }
 
-/** An agent that answers must have seen the fence, or it would start the services again. */
+/**
+ * Sets or removes the fence that keeps the application stopped on this host. When setting it, this also
+ * stops the application's writers and waits until the agent, if it responds, has stopped the services.
+ * An agent that hadn't seen the fence would restart them.
+ */
 async function fence(
   { stateDir, isFenced }: RequestFor<'fence'>,
   context: OperationContext,
@@ -589,7 +626,8 @@ async function follow({ id, node }: RequestFor<'follow'>, context: OperationCont
   for (let after = 0; ; ) {
     const request = { service, id, node, after, wait: FOLLOW_WAIT_MS }
     const ask = () => apiRequest(socket, 'GET /internal/deploy', request, signal)
-    // If the agent stays silent, the last request throws its error.
+    // If the agent still doesn't respond after `AGENT_WAIT_MS`, make one last request so that its error
+    // is thrown.
     const report =
       (await poll(() => ask().catch(() => undefined), {
         pauseMs: 500,
@@ -610,7 +648,11 @@ function hostOf(
   return signal ? ask() : askPatiently(ask)
 }
 
-/** Lets a new or changed hook check its token and its names. @throws with the hook's last line */
+/**
+ * If the failover hook or its inputs changed, runs the hook's `check` action so that it can validate
+ * its token and domains.
+ * @throws Error with the last line of the hook's output if the check fails.
+ */
 async function checkHook(
   release: Release,
   running: Release | undefined,
@@ -642,7 +684,10 @@ function hookInputsOf(release: Release | undefined, node: string) {
   }))
 }
 
-/** Says where an application runs, and what this host has of it. Empty if it is removed, or its files are damaged. */
+/**
+ * Returns a summary of where an application runs and which parts of it this host has. Returns an empty
+ * array if the application was removed or its files are damaged.
+ */
 function readSummary(name: string, stateDir: string) {
   try {
     const [deploy] = readSaved(stateDir, name).complete

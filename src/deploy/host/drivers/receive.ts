@@ -1,4 +1,4 @@
-/** Serves the requests of one deploy. */
+/** Serves the requests that `muster deploy` sends to this host over one connection. */
 import type { Readable, Writable } from 'node:stream'
 import type { DeployReport } from '../../../replicas/rollout/responses.ts'
 import { type Message, readMessages, writeMessage } from '../../protocol/channel.ts'
@@ -7,15 +7,18 @@ import { HANDLERS, HostState, type OperationContext } from './operations.ts'
 
 interface ReceiveOptions {
   readonly application: string
-  /** The agent's socket. */
+  /** The path of the agent's API socket. */
   readonly socket: string
   readonly input: Readable
   readonly output: Writable
-  /** Returns an error as the laptop gets it. */
+  /** Converts an error to the fields that are sent to the user's machine. */
   readonly describe: (failure: unknown) => Pick<Message, 'error' | 'reason'>
 }
 
-/** Resolves when the input has ended, and all that the operations have left is removed. */
+/**
+ * Serves requests until the input is closed. Resolves once all operations have stopped and their
+ * temporary files have been removed.
+ */
 export async function receive({
   application,
   socket,
@@ -50,7 +53,7 @@ export async function receive({
         })
     }
   } finally {
-    // A build must not go on unseen.
+    // Abort the running operations, so that a build doesn't continue after the user has disconnected.
     for (const { abort } of running.values()) abort.abort(new Error('the connection was closed'))
     await Promise.all([...running.values()].map(({ ended }) => ended))
     await host.close()

@@ -1,4 +1,7 @@
-/** Changes this host's own file: makes it a balancer or a plain host, or renews its join list. Its services keep running. It runs as root. */
+/**
+ * Edits the agent's configuration on this host, to add or remove the load balancer role or to update
+ * the join list. This code runs as root, and the host's services keep running during the change.
+ */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Document, parseDocument } from 'yaml'
@@ -23,10 +26,16 @@ interface Context {
 }
 
 const HANDOVER_MS = 60_000
-/** The visitors have moved after the TTL, which `failover.drain` stands for. This limit is for a hook that fails. */
+/**
+ * How long to wait for clients to move to another load balancer. They normally move within the DNS TTL,
+ * which `failover.drain` represents, so this limit only matters if the failover hook fails.
+ */
 const MOVE_MS_MAX = 600_000
 
-/** Also gives a balancer another key. @throws if the host cannot be a balancer. It then runs as before */
+/**
+ * Makes this host a load balancer. If the host already is one, only its balancer key is replaced.
+ * @throws if the host can't be a load balancer, in which case its configuration stays unchanged
+ */
 export async function promote(
   { balancerKey, listen }: RequestFor<'promote'>,
   context: Context,
@@ -42,7 +51,11 @@ export async function promote(
   await activate(file, context)
 }
 
-/** Moves the visitors away first. @throws if they stay, or if the operator has set the balancer up by hand */
+/**
+ * Moves the traffic to another load balancer, and then removes this host's load balancer role.
+ * @throws if clients may still be connecting to this host, or if the operator configured the load
+ *   balancer manually
+ */
 export async function demote(context: Context): Promise<void> {
   const file = readConfig()
   const { frontends: _, pools = {}, ...more } = file.toJS().balancer ?? {}
@@ -90,7 +103,11 @@ function readConfig(): Document {
   return parseDocument(readFileSync(CONFIG_FILE, 'utf8'))
 }
 
-/** Writes the file, and lets a new agent take over. If that one does not run with it, the former file comes back. */
+/**
+ * Writes the agent's configuration, and hands over to a new agent.
+ * @throws if the new agent doesn't apply the configuration in time. The previous file is restored
+ *   first.
+ */
 async function activate(file: Document, { socket }: Context): Promise<void> {
   const former = readFileSync(CONFIG_FILE, 'utf8')
   await writeFileAtomic(CONFIG_FILE, file.toString({ lineWidth: 0 }), 0o600)

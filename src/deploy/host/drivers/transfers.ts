@@ -1,4 +1,7 @@
-/** Carries out the operations that give volumes new contents, for one `muster receive`. `host/volumes` does the work. */
+/**
+ * Carries out the operations that replace the contents of volumes, for one `muster receive` process.
+ * Most of the work is delegated to `host/volumes`.
+ */
 import { mkdirSync } from 'node:fs'
 import { PassThrough } from 'node:stream'
 import { pullImage } from '../../../base/docker/index.ts'
@@ -37,17 +40,23 @@ interface Work {
   readonly onLine: (line: string) => void
 }
 
-/** Sets the other written files aside, once some of them are in a volume for good. */
+/**
+ * Called when a commit that moved files into a volume becomes final. It sets aside the remaining files
+ * that the application wrote outside its volumes.
+ */
 type OnMoved = (commit: PendingCommit, onLine: Work['onLine']) => Promise<void>
 
-/** A backup task gives the lock up within seconds. Another command doesn't. */
+/**
+ * How long `recover` waits for the lock. A backup task releases the lock within seconds, so a longer
+ * wait means that another command holds it.
+ */
 const RECOVERY_WAIT_MS = 10_000
 
 export class Transfers {
   readonly #stores: Stores
   readonly #replacement: Replacement
   readonly #onMoved: OnMoved
-  /** The written files in the staged contents, by volume. */
+  /** For each staged volume, the files written outside the volumes that are being moved into it. */
   readonly #moved = new Map<string, MovedFiles>()
   /** Maps each staged volume to a path on its disk. */
   readonly #disks = new Map<string, string>()
@@ -63,19 +72,19 @@ export class Transfers {
     this.#onMoved = onMoved
   }
 
-  /** The commit that is neither final nor undone, if there is one. */
+  /** The commit that has begun but is neither final nor undone, if there is one. */
   get pending(): PendingCommit | undefined {
     return this.#stores.volumes.readRecords().commit
   }
 
-  /** The volumes that have a staged directory, and so need no more room. */
+  /** The volumes that already have a staging directory, and therefore need no additional disk space. */
   get copied(): string[] {
     return [...this.#disks.keys()]
   }
 
   /**
-   * Settles the commit that an interrupted command left.
-   * @param withdraw makes sure that no deploy can still record the commit, because it is about to be undone
+   * Finalizes or undoes the pending commit that an interrupted command left behind.
+   * @param withdraw called before the commit is undone, to make sure that no deploy can still record it
    */
   async recover(withdraw: (stop: number) => Promise<void>, onLine: Work['onLine']): Promise<void> {
     if (this.pending === undefined) return
@@ -87,7 +96,7 @@ export class Transfers {
     await this.settle(onLine)
   }
 
-  /** Deletes what an interrupted command has staged, unless another command is working. */
+  /** Deletes the contents that an interrupted command staged, unless another command holds the lock. */
   async sweep(onLine: Work['onLine']): Promise<void> {
     if (this.pending !== undefined || !(await this.#replacement.isUnsettled())) return
     this.#lock ??= await this.#stores.repository.lock()
@@ -108,7 +117,8 @@ export class Transfers {
 
   async beginRead(request: RequestFor<'beginRead'>, work: Work): Promise<ResponseFor<'beginRead'>> {
     await this.#endStreams()
-    // A long export of present files must not hold up the backups.
+    // Exporting the live files can take a long time, so it runs without the lock, which would block
+    // backups.
     if (request.snapshot || request.asDump || request.isStopped) await this.#takeLock(work)
     const stop = new AbortController()
     const { format, bytes, chunks } = await openArchive(this.#stores, request, stop.signal)
@@ -128,11 +138,14 @@ export class Transfers {
     const stream = new PassThrough().on('error', () => undefined)
     const stop = new AbortController()
     const staged = this.#stage(volume, fromArchive({ format, chunks: stream }, owner), stop.signal)
-    staged.catch(() => undefined) // the next piece gets the error
+    staged.catch(() => undefined) // the next call to `write` reports the error
     this.#writing = { stream, stop, staged }
   }
 
-  /** Resolves when the piece is consumed. After the last piece, it resolves when the archive is staged. */
+  /**
+   * Writes one piece of the archive, and resolves once the piece has been consumed. For the last piece,
+   * it resolves once the whole archive is staged.
+   */
   async write({ payload }: Piece): Promise<void> {
     if (this.#writing === undefined) throw new Error('the connection was lost during the transfer')
     const { stream, staged } = this.#writing
@@ -175,7 +188,10 @@ export class Transfers {
     })
   }
 
-  /** Makes a commit final if a deploy has recorded it, and undoes it otherwise. @returns the snapshots with the replaced contents */
+  /**
+   * Makes the pending commit final if a deploy has recorded it, and undoes the commit otherwise.
+   * @returns the snapshots that hold the replaced contents
+   */
   async settle(onLine: Work['onLine']) {
     await this.#endStreams()
     this.verified.length = 0
@@ -194,7 +210,10 @@ export class Transfers {
     }
   }
 
-  /** The agents may still be recording a commit when the connection ends, so the next command decides about that one. */
+  /**
+   * Cleans up when the connection closes. A commit that isn't recorded yet stays pending for the next
+   * command to resolve, because the agents may still be recording it.
+   */
   async close(): Promise<void> {
     await this.#endStreams()
     const { pending } = this.#lock ? this : {}
@@ -230,7 +249,10 @@ export class Transfers {
     return this.#replacement.stage(volume, watched, signal)
   }
 
-  /** The lock of the backups also keeps two commands from replacing volumes at the same time. */
+  /**
+   * Waits for the backup repository's lock, which also prevents two commands from replacing volumes at
+   * the same time.
+   */
   async #takeLock({ signal, onLine }: Work): Promise<void> {
     const { repository } = this.#stores
     mkdirSync(repository.paths.folder, { recursive: true, mode: 0o700 })

@@ -1,4 +1,7 @@
-/** Keeps the trees of an application on this host. Only root can reach them, and equal files are stored once. */
+/**
+ * Stores an application's file trees on this host. Only root can access them, and identical files are
+ * stored only once, as hard links.
+ */
 import {
   chmodSync,
   constants,
@@ -33,12 +36,18 @@ import {
 
 type Owner = Pick<Account, 'uid' | 'gid'>
 
-/** A retry, or another deploy, may need a tree that no release names. So the newest of each part stay for a while. */
+/**
+ * How many unused trees are kept for a while, for each part (see `partOf`). A retry or a concurrent
+ * deploy may need a tree that no release refers to.
+ */
 const UNUSED_MAX = 2
-/** A new tree takes its files from so many earlier ones. */
+/** The maximum number of earlier trees (donors) from which a new tree hard-links unchanged files. */
 const DONORS_MAX = 2
 const BLOCK_BYTES = 4_096
-/** The folder of a tree that arrives or is being deleted. It ends with the pid of the process that does so. */
+/**
+ * Matches the directory of a tree that is being received or deleted. The last number is the PID of the
+ * process that is working on it.
+ */
 const INCOMING = /^incoming-\d+-(\d+)$/
 
 export class TreeStore {
@@ -57,7 +66,10 @@ export class TreeStore {
     return newestFirst(this.#paths.trees).filter(name => TreeName.safeParse(name).success)
   }
 
-  /** @throws if this host lacks it */
+  /**
+   * Opens a stored tree.
+   * @throws if the tree is not on this host
+   */
   open(name: string): LocalTree {
     const folder = this.#paths.tree(TreeName.parse(name))
     if (!existsSync(folder)) throw new Error(`the files ${name} are no longer on this host`)
@@ -67,7 +79,10 @@ export class TreeStore {
     return tree
   }
 
-  /** Returns the receiver for a new tree. Unless its `end` succeeds, `removeUnfinished` removes what has arrived. */
+  /**
+   * Returns the receiver for a new tree. If the receiver's `end` never succeeds, `removeUnfinished`
+   * deletes the partial tree.
+   */
   receive(name: string, owner: Owner): TreeReceiver {
     const target = this.#paths.tree(TreeName.parse(name))
     const folder = this.#paths.tree(`incoming-${this.#incomingCount++}-${process.pid}`)
@@ -105,14 +120,17 @@ export class TreeStore {
         for (const index of missing) finishFile(`${folder}/files`, entries[index] as Entry, owner)
         writeFileSync(`${folder}/list.json`, JSON.stringify(entries))
         await run(['sync', '-f', folder])
-        // Another deploy may have brought the same tree meanwhile.
+        // Another deploy may have uploaded the same tree in the meantime.
         if (existsSync(target)) await remove(folder)
         else renameSync(folder, target)
       },
     }
   }
 
-  /** Deletes a tree. It loses its name first, so that nobody finds half a tree. */
+  /**
+   * Deletes a tree. The directory is renamed first, so that other processes never see a partly deleted
+   * tree.
+   */
   async delete(name: string): Promise<void> {
     const folder = this.#paths.tree(`incoming-${this.#incomingCount++}-${process.pid}`)
     try {
@@ -123,7 +141,10 @@ export class TreeStore {
     await remove(folder)
   }
 
-  /** Returns the trees that can go. The newest code stays, so that the next deploy sends only its changes. */
+  /**
+   * Returns the trees that can be deleted. The newest code tree is always kept, so that the next deploy
+   * only has to send its changes.
+   */
   unused(used: readonly string[]): string[] {
     const all = this.names()
     const code = all.find(name => partOf(name) === 'code')
@@ -133,7 +154,7 @@ export class TreeStore {
     )
   }
 
-  /** Removes the unfinished trees of this process, and of those that have died. */
+  /** Removes the unfinished trees that belong to this process or to a process that has exited. */
   async removeUnfinished(): Promise<void> {
     for (const name of newestFirst(this.#paths.trees)) {
       const pid = Number(INCOMING.exec(name)?.[1])
@@ -143,15 +164,18 @@ export class TreeStore {
   }
 }
 
-/** Returns what a tree is for: `code`, `app`, or an image. A `site` stands in for `app`. */
+/**
+ * Returns the part of a release that a tree holds: `code`, `app` or an image. A `site` tree counts as
+ * `app`.
+ */
 export function partOf(tree: string): string {
   return isProcessTree(tree) ? 'app' : tree.slice(0, tree.indexOf('.'))
 }
 
 /**
- * Makes the folders and the links, and links the files that a donor has. Such a file keeps its time, so its
- * ETag stays.
- * @returns the indexes of the other files
+ * Creates a tree's directories and symlinks, and hard-links the files that an earlier tree (a donor)
+ * already has. A linked file keeps its modification time, so that its ETag doesn't change.
+ * @returns the indexes of the files that still have to be received
  */
 function placeKnown(
   entries: Entry[],
@@ -184,7 +208,10 @@ function placeKnown(
   })
 }
 
-/** @returns false if another deploy has just pruned the file */
+/**
+ * Creates a hard link. Returns false if the source is missing because another deploy has just pruned
+ * it.
+ */
 function tryLink(from: string, to: string): boolean {
   try {
     linkSync(from, to)

@@ -1,4 +1,7 @@
-/** Keeps the present contents of volumes as pinned snapshots, before something else could delete them. */
+/**
+ * Saves the current contents of a volume as a pinned snapshot, before an operation that could delete
+ * them.
+ */
 import { listContainers } from '../../../base/docker/index.ts'
 import { formatBytes, poll } from '../../../base/tools/index.ts'
 import { copyFiles, hasFiles } from '../../../host/volumes/index.ts'
@@ -11,9 +14,10 @@ import { setContainersAside } from './written-files.ts'
 const SHUTDOWN_WAIT_MS = 120_000
 
 /**
- * Copies a volume that nothing writes to.
- * @returns undefined if it is lost or empty
- * @throws if the disk has no room for it, or if the copy fails
+ * Copies a volume into a pinned snapshot.
+ * @returns the snapshot, or undefined if the volume is lost or empty
+ * @throws if something is writing to the volume, if the disk doesn't have enough space, or if the copy
+ *   fails
  */
 export async function keepCopy(
   { volumes }: DataPlace,
@@ -34,7 +38,10 @@ export async function keepCopy(
   )
 }
 
-/** Deletes a Docker volume that no complete deploy has used, after copying it into a pinned snapshot. */
+/**
+ * Deletes a Docker volume that no successful deploy has used, after copying it into a pinned snapshot.
+ * Does nothing if the volume is lost or empty.
+ */
 export async function startOver(
   place: DataPlace,
   volume: string,

@@ -1,4 +1,7 @@
-/** Makes and deletes the writable layers of an application on this host. The supervisor runs processes in them. */
+/**
+ * Creates and deletes an application's writable layers on this host. The supervisor runs the
+ * application's processes in these layers.
+ */
 import { randomInt } from 'node:crypto'
 import {
   chownSync,
@@ -27,12 +30,18 @@ import type { pathsOf } from '../../../replicas/applications/schema.ts'
 import { type Disk, isRecent, newestFirst, remove } from './disk.ts'
 import type { LocalTree } from '../../protocol/drivers/tree.ts'
 
-/** The folder of a layer is called `ID.TIME`, and the link `ID` leads to the newest. */
+/**
+ * Matches the name of a layer's directory, `ID.TIME`. A symlink named `ID` points to the newest layer
+ * with that ID.
+ */
 const LAYER = /^([0-9a-f]{12})\.\d+$/
-/** So many layers stay for each release that the host keeps, and so many recent ones of failed deploys. */
+/**
+ * How many unused layers are kept for each earlier release on this host. The same number of recent
+ * layers from failed deploys is kept too.
+ */
 const KEPT_MAX = 2
 
-/** The label of the scopes in which a deploy works as the application's user. */
+/** The label of the systemd scopes in which a deploy runs commands as the application's user. */
 export const DEPLOY_LABEL = 'deploy'
 
 export class WritableLayers {
@@ -44,7 +53,10 @@ export class WritableLayers {
     this.#disk = disk
   }
 
-  /** Makes an empty layer over a tree. An earlier layer with this id stays on disk, but nothing starts in it. */
+  /**
+   * Creates an empty layer on top of a tree. An earlier layer with the same ID stays on disk, but no
+   * new process starts in it.
+   */
   async renew(id: string, tree: LocalTree, { uid, gid }: Account, hasMetadata: boolean): Promise<void> {
     const link = this.#paths.layer(id)
     const layer = `${link}.${Date.now()}`
@@ -68,7 +80,11 @@ export class WritableLayers {
     }
   }
 
-  /** Leads the paths of the setting `data` into `DATA_DIR`. The `moved` ones get their files later. @throws ProgramError */
+  /**
+   * Symlinks the paths of the `data` setting into `DATA_DIR`.
+   * @param moved the paths whose files are moved into the volume later
+   * @throws ProgramError
+   */
   async linkData(
     id: string,
     paths: readonly string[],
@@ -91,17 +107,22 @@ export class WritableLayers {
     await run(['sync', '-f', layer(id), data])
   }
 
-  /** Notes that a layer has run a complete release. It then stays for as long as the host keeps that release. */
+  /**
+   * Records that a deploy was completed with this layer, so that the layer is retained for as long as
+   * the host keeps its release.
+   */
   keep(id: string): void {
     const layer = this.#paths.layer(id)
     if (existsSync(layer)) mkdirSync(`${layer}/complete`, { recursive: true })
   }
 
   /**
-   * Unmounts the layers in which nothing runs, empties their /tmp, and deletes the oldest.
-   * @param active the ids of the layers that run, or may run soon
-   * @param kept the ids of the layers of earlier releases
-   * @param setAside saves the data in a layer. It returns false if the layer must stay
+   * Unmounts the layers in which nothing is running, empties their /tmp, and deletes the oldest of
+   * them.
+   * @param active the IDs of the layers that are in use, or may be soon
+   * @param kept the IDs of the layers of earlier releases
+   * @param setAside saves the data that a layer contains, and returns false if the layer must not be
+   *   deleted
    */
   async prune(
     active: readonly string[],
@@ -137,7 +158,10 @@ export class WritableLayers {
       if (LAYER.test(name)) await emptyTmp(this.#paths.layer(name))
   }
 
-  /** Returns a group that no process has, and no layer of any application. @param hasMetadata see `LAYER_GIDS` */
+  /**
+   * Returns a group ID that isn't used by any process, or by a layer of any application.
+   * @param hasMetadata selects the range to choose from (see `LAYER_GIDS`)
+   */
   freeGid(hasMetadata: boolean): number {
     const used = gidsInUse()
     const applications = dirname(this.#paths.folder)
@@ -163,7 +187,11 @@ export class WritableLayers {
   }
 }
 
-/** Runs a command as the application's user, because that user can put links into its layer. It can also stop the command. */
+/**
+ * Runs a command in a layer. It runs as the application's user rather than as root, because that user
+ * can plant symlinks in the layer. That user could also suspend the command, so it is killed after 60
+ * seconds.
+ */
 export async function runInLayer(
   command: string[],
   { layer, user }: { layer: string; user: string },
@@ -178,7 +206,10 @@ export async function runInLayer(
   })
 }
 
-/** Overlayfs needs support by the kernel and by the file system, which a container often lacks. */
+/**
+ * Returns false if the layer can't be mounted. Overlayfs needs support from both the kernel and the
+ * file system, which is often missing inside a container.
+ */
 function tryMount(layer: string): boolean {
   try {
     mountLayer(layer)
@@ -194,7 +225,7 @@ async function unmount(layer: string): Promise<void> {
     await run(['nsenter', '--target=1', '--mount', 'umount', '--lazy', `${layer}/current/app`])
 }
 
-/** A file that stays only costs space. */
+/** Deletes a layer's temporary files. Errors are ignored, because a leftover file only wastes space. */
 async function emptyTmp(layer: string): Promise<void> {
   await renameOrDelete({ deleteContents: layerDirectoriesOf(layer)['/tmp/'] }).catch(() => undefined)
 }

@@ -1,6 +1,8 @@
 /**
- * Handles the files that an application wrote outside its volumes, once their writer has stopped. They either go into a
- * volume, because the operator asked for that, or become snapshots: pinned ones for data, and short-lived ones for the rest.
+ * Handles the files that an application wrote outside its volumes, after the process or container that
+ * wrote them has stopped. If the operator asked for it, the files are moved into a volume. Otherwise
+ * they are "set aside": data is saved in pinned snapshots, and caches, logs and temporary files in
+ * short-lived snapshots.
  */
 import { existsSync, mkdirSync } from 'node:fs'
 import { posix } from 'node:path'
@@ -50,7 +52,10 @@ import { pathsOf, type Release, type ReleasedService } from '../../../replicas/a
 import { shortIdOf } from '../../../replicas/backups/index.ts'
 import { Disk } from './disk.ts'
 
-/** Says which written files need not be set aside. */
+/**
+ * Identifies the files that don't need to be set aside, because the configuration lists their paths or
+ * they were moved into a volume.
+ */
 export interface Leaving {
   readonly named: NamedByService
   readonly moved: readonly MovedFiles[]
@@ -60,20 +65,27 @@ export interface Leaving {
 type Directories = Readonly<Record<string, AppDirectory>>
 
 const SQLITE_SUFFIXES = ['', '-wal', '-shm', '-journal']
-/** The directories of a snapshot that has the files of processes, by the prefix of their paths. */
+/** Maps each path prefix in a writable layer to the snapshot directory in which its files are saved. */
 const LAYER_PARTS: Readonly<Record<string, string>> = { '': 'code', '~/': 'home', '/tmp/': 'tmp' }
-/** The limits of one snapshot of caches, logs and temporary files. Small files come first. */
+/**
+ * The size limits for a snapshot of caches, logs and temporary files. If the files don't all fit, the
+ * smallest are saved.
+ */
 const SCRATCH = { bytesMax: 64 * 2 ** 20, pathsLengthMax: 8_000_000 }
 const BLOCK_BYTES = 4_096
 
-/** Returns the archives with which some written paths go into a volume. @throws if their layer or container is gone */
+/**
+ * Returns archives of the given paths, which a replica wrote outside its volumes, so that they can be
+ * unpacked into a volume.
+ * @throws if the writable layer no longer exists, or if the container is still running
+ */
 export async function readWrittenFiles(
   place: DataPlace,
   { replica, paths }: MovedFiles,
 ): Promise<WrittenArchive[]> {
   if (replica !== PROCESSES) {
     const [container] = (await containersOf(place)).get(replica) ?? []
-    // The agent removes only a container that has exited without data.
+    // The agent only removes a container if it exited without any data, so there is nothing to move.
     if (container === undefined) return []
     if (container.State.Running) throw new Error(`${replica} is still running`)
     return paths.map(path => ({
@@ -85,9 +97,11 @@ export async function readWrittenFiles(
   if (layer === undefined) throw new Error('the files that the application wrote no longer exist')
   mountLayer(layer)
   const home = layerDirectoriesOf(layer)['~/']
-  // The whole overlay also has the files that the release brought to these paths.
+  // Read from the merged overlay, so that the files that the release shipped under these paths are
+  // included.
   const code = new AppDirectory(`${layer}/current/app`)
-  const exceptLinksTo = place.volumes.sourceOf(DATA_DIR) // what they lead to is in the volume already
+  // The targets of these symlinks are already in the volume.
+  const exceptLinksTo = place.volumes.sourceOf(DATA_DIR)
   return paths.map(path => {
     const isInHome = path.startsWith('~/')
     const own = SQLITE_SUFFIXES.map(suffix => (isInHome ? path.slice(2) : path) + suffix)
@@ -98,8 +112,9 @@ export async function readWrittenFiles(
 }
 
 /**
- * Sets the written files of a layer aside, in which nothing runs any more. Never rejects.
- * @returns false if the layer must stay
+ * Saves the files that the application wrote to a layer in snapshots. Nothing may be running in the
+ * layer. Never rejects.
+ * @returns false if the files couldn't be saved, in which case the layer must not be deleted
  */
 export async function setLayerAside(
   place: DataPlace,
@@ -122,7 +137,8 @@ export async function setLayerAside(
       : []
     await saveData(place, { replica: PROCESSES, paths, copy: copy(paths) }, leaving)
     await saveScratch(place, { replica: PROCESSES, paths: scratch, copy: copy(scratch) }, leaving)
-    // Another deploy may be about to use a layer that hasn't run yet.
+    // Don't mark a layer that hasn't been used yet as set aside, because another deploy may be about to
+    // use it.
     if (found?.length !== 0 || scratch.length > 0 || existsSync(`${layer}/complete`))
       mkdirSync(`${layer}/aside`)
     await run(['sync', layer])
@@ -136,10 +152,11 @@ export async function setLayerAside(
 }
 
 /**
- * Removes the containers that will not start again, and sets their written files aside.
- * @param wanted the releases that run, or may run soon
- * @param only the IDs of the containers that may go. Default: all
- * @throws Docker's errors
+ * Removes the containers that won't start again, after saving the files that were written in them in
+ * snapshots.
+ * @param wanted the releases that are running, or may run soon
+ * @param only the IDs of the containers that may be removed. By default, all containers are considered.
+ * @throws if a request to Docker fails
  */
 export async function setContainersAside(
   place: DataPlace,
@@ -174,7 +191,8 @@ async function setContainerAside(
   leaving: Leaving,
 ): Promise<void> {
   const { docker } = place.volumes
-  // A second try could fill the disk again.
+  // An earlier attempt to save this container's files failed. Don't retry, because that could fill the
+  // disk again.
   if (isAside(container))
     throw new Error('use docker cp to copy them out, or docker rm --volumes to delete them')
   const query = { name: ASIDE_PREFIX + container.Name.slice(1) }
@@ -235,7 +253,10 @@ async function saveData(place: DataPlace, saved: Saved, { onLine }: Leaving): Pr
   )
 }
 
-/** These files are probably worthless, so a failure keeps neither the layer nor the container. */
+/**
+ * Saves caches, logs and temporary files. They are probably worthless, so a failure only causes a
+ * warning, and the layer or container can still be removed.
+ */
 async function saveScratch(place: DataPlace, saved: Saved, { onLine }: Leaving): Promise<void> {
   await save(place, saved, 'scratch').catch(failure =>
     onLine(
@@ -259,7 +280,11 @@ async function save(
   )
 }
 
-/** @param paths each begins with the key of one of `directories`. @param placeOf returns where the files of a directory go */
+/**
+ * Copies paths from several directories into the directory `to`.
+ * @param paths the paths to copy, each of which begins with a key of `directories`
+ * @param placeOf maps a key of `directories` to the subdirectory of `to` that receives its files
+ */
 async function copyPaths(
   directories: Directories,
   paths: readonly string[],
@@ -279,7 +304,10 @@ async function copyPaths(
   }
 }
 
-/** Returns a test for the caches, logs and temporary files that are not below a path with data. */
+/**
+ * Returns a predicate that matches caches, logs and temporary files, unless they are inside one of
+ * `dataPaths`.
+ */
 function scratchTest(named: NamedPaths, dataPaths: readonly string[]): (path: string) => boolean {
   return path =>
     classifyPath(path, named) === 'scratch' && !dataPaths.some(data => isWithin(data, path))
@@ -307,7 +335,10 @@ function smallestOf(files: readonly { path: string; bytes: number }[]): string[]
     .map(({ path }) => path)
 }
 
-/** Docker reads the files, confined to the container's own file system. */
+/**
+ * Streams a path from a container as a tar archive. Docker does the reading, so it can't escape the
+ * container's file system.
+ */
 async function* readFromContainer(
   { volumes }: DataPlace,
   { Id }: InspectedContainer,
@@ -321,7 +352,10 @@ async function* readFromContainer(
   })
 }
 
-/** True if the last container of a replica can start again, or has a volume for its successor. */
+/**
+ * Returns true if a replica's latest container must be kept, because it can be started again or has an
+ * anonymous volume that its successor inherits.
+ */
 function isNeededBy({ image }: ReleasedService, container: InspectedContainer): boolean {
   const hasImage = [image, container.Image].includes(container.Config.Image)
   return (

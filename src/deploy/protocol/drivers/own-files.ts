@@ -4,10 +4,16 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { ownFolder, scriptText } from '../../../base/tools/index.ts'
 import type { ServerFiles } from '../../../application/index.ts'
 
-/** The lock of whoever installs packages on a host, or sets it up. The scripts in `packaging` take it, too. */
+/**
+ * The lock file that is held while installing packages on a host or setting it up. The scripts in
+ * `packaging` use the same lock.
+ */
 export const INSTALL_LOCK = '/run/muster-install.lock'
 
-/** Tells two builds of one version apart. The main file names all others by their hashes. */
+/**
+ * Returns a hash that distinguishes two builds of the same Muster version. Of the bundled code, only
+ * the main file is hashed, because it refers to all other files by their hashes.
+ */
 export function ownDigest(): string {
   const scripts = readdirSync(`${ownFolder()}/packaging/scripts`).sort().map(scriptText)
   return createHash('sha256')
@@ -27,7 +33,10 @@ export function readServerFiles(): ServerFiles {
   }
 }
 
-/** Returns the folder of the manual. The user's own repository does not have its pages. */
+/**
+ * Returns the directory in which the manual is installed. Messages need this full path, because the
+ * user's repository doesn't contain the manual.
+ */
 export function manualFolder(): string {
   return `${ownFolder()}/docs`
 }

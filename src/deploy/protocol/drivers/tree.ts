@@ -1,7 +1,8 @@
 /**
- * A tree is a folder with a list of its files and their hashes, as in Git. Code, builds and images all travel
- * as trees. The receiver asks only for the files that it lacks, and checks each one, so it need not trust the
- * sender. Neither side follows a link. Owners, devices and setuid bits do not travel.
+ * A tree is a directory together with a list of its files and their hashes, as in Git. Code, builds and
+ * images are all transferred as trees. The receiver requests only the files that it lacks and verifies
+ * each one, so it doesn't have to trust the sender. Neither side follows symlinks. File owners, devices
+ * and setuid bits are not transferred.
  */
 import { createHash } from 'node:crypto'
 import { closeSync, constants, lstatSync, openSync, readdirSync, readlinkSync, readSync } from 'node:fs'
@@ -12,43 +13,50 @@ import * as z from 'zod'
 import { sumOf } from '../../../base/tools/index.ts'
 
 const ENTRIES_MAX = 1_000_000
-/** Linux follows so many links in one path. */
+/** The maximum number of symlinks that Linux follows when resolving one path. */
 const LINKS_MAX = 40
 const LIST_BYTES_MAX = 256 * 2 ** 20
-/** The bytes of one batch, before compression. */
+/** The maximum size of a batch before compression, in bytes. */
 export const BATCH_BYTES = 4 * 2 ** 20
-/** One batch is read while another one is written. */
+/** How many batches are copied concurrently, so that one can be read while another is written. */
 const BATCHES_AT_ONCE = 3
 
 const Entry = z.object({
-  // Two names with half a surrogate pair would be one name on disk.
+  // Unpaired surrogates are rejected, because two names that differ only in them would become the same
+  // name on disk.
   path: z.string().regex(/^(?!(.*\/)?\.{0,2}(\/|$))[^\0\p{Surrogate}]+$/su),
   type: z.enum(['folder', 'file', 'program', 'link']),
-  /** The SHA-256 of a file, or the target of a link. */
+  /** The SHA-256 hash of a file, or the target of a symlink. */
   content: z.string(),
   bytes: z.int().min(0),
-  /** In seconds since 1970. It is no part of the digest. */
+  /** The modification time, in seconds since the Unix epoch. It isn't included in the tree's digest. */
   mtime: z.int().min(0),
 })
 export type Entry = z.output<typeof Entry>
 
-/** A piece of the file that has this index in the list. */
+/** A byte range within a file. `index` is the file's position in the tree's list of entries. */
 export type Range = readonly [index: number, offset: number, length: number]
 
-/** All buffers are compressed. */
+/** The source of a tree transfer. Both methods return gzip-compressed data. */
 export interface TreeSender {
   list(): Promise<Buffer>
   read(ranges: readonly Range[]): Promise<Buffer>
 }
 
 export interface TreeReceiver {
-  /** @returns the batches that the receiver lacks */
+  /**
+   * Starts receiving a tree with the given compressed list of entries.
+   * @returns the batches of byte ranges that the receiver still needs
+   */
   begin(list: Buffer): Promise<readonly (readonly Range[])[]>
   write(ranges: readonly Range[], data: Buffer): Promise<unknown>
   end(): Promise<unknown>
 }
 
-/** @returns the bytes that have travelled */
+/**
+ * Copies a tree from a sender to a receiver.
+ * @returns the number of compressed bytes that were transferred
+ */
 export async function copyTree(
   from: TreeSender,
   to: TreeReceiver,
@@ -70,20 +78,24 @@ export async function copyTree(
     throw failure
   }
   const copies = Array.from({ length: BATCHES_AT_ONCE }, () => copyBatches().catch(stopOthers))
-  await Promise.allSettled(copies) // no batch may still travel when this throws
+  // Wait for all batches first, so that none is still in flight when an error is thrown.
+  await Promise.allSettled(copies)
   await Promise.all(copies)
   await to.end()
   return bytes
 }
 
-/** A tree in a folder that no other user can change. Otherwise that user could put a link into a path. */
+/**
+ * A tree in a local directory. The directory must not be writable by other users, because they could
+ * replace part of a path with a symlink.
+ */
 export class LocalTree implements TreeSender {
   readonly folder: string
   readonly entries: readonly Entry[]
   readonly digest: string
   readonly #level: number
 
-  /** @param level of the compression, from 0 to 9 */
+  /** @param level the gzip compression level, from 0 to 9 */
   constructor(folder: string, entries: readonly Entry[] = listFolder(folder), level = 4) {
     this.folder = folder
     this.entries = entries
@@ -107,7 +119,10 @@ export class LocalTree implements TreeSender {
   }
 }
 
-/** Lists a folder in a fixed order, parents first. It leaves out sockets, pipes and devices. */
+/**
+ * Lists a directory recursively in a deterministic order, with parents before their children. Sockets,
+ * pipes and devices are omitted.
+ */
 export function listFolder(folder: string): Entry[] {
   const entries: Entry[] = []
   const add = (path: string) => {
@@ -129,8 +144,10 @@ export function listFolder(folder: string): Entry[] {
 }
 
 /**
- * Returns the entries in some paths, and those on the way there. That way can have links, as Nuxt's `dist` is one.
- * @param root the path at which the tree was built. A link that begins with it becomes relative, so that it fits each host
+ * Returns the entries under the given paths, plus the directories and symlinks that lead to them.
+ * Symlinks within the tree are followed, because a path can be one, as Nuxt's `dist` is.
+ * @param root the directory in which the tree was built. Absolute symlinks into it are made relative,
+ *   so that they work on every host.
  */
 export function entriesIn(all: readonly Entry[], paths: readonly string[], root?: string): Entry[] {
   const entries = all.map(entry =>
@@ -158,7 +175,11 @@ export function entriesIn(all: readonly Entry[], paths: readonly string[], root?
   return entries.filter(({ path }) => ways.has(path) || ends.some(end => path.startsWith(end)))
 }
 
-/** Reads the list of another computer. No path in it leaves the tree, or passes a link. @throws if it is invalid */
+/**
+ * Parses a compressed list of entries from another machine. It guarantees that no path escapes the tree
+ * or passes through a symlink.
+ * @throws if the list is invalid
+ */
 export async function parseList(list: Buffer): Promise<Entry[]> {
   const text = String(await decompress(list, LIST_BYTES_MAX))
   const entries = z.array(Entry).max(ENTRIES_MAX).safeParse(JSON.parse(text)).data
@@ -178,7 +199,7 @@ export function digestOf(entries: readonly Entry[]): string {
   return hash.digest('hex').slice(0, 32)
 }
 
-/** Cuts the files with these indexes into batches. */
+/** Splits the files with the given indexes into batches of at most `BATCH_BYTES`. */
 export function batchesOf(indexes: readonly number[], entries: readonly Entry[]): Range[][] {
   const batches: Range[][] = []
   let room = 0
@@ -194,7 +215,10 @@ export function batchesOf(indexes: readonly number[], entries: readonly Entry[])
   return batches
 }
 
-/** @throws unless the ranges are one batch, inside of files of the list */
+/**
+ * Returns the total length of a batch's ranges, in bytes.
+ * @throws if a range lies outside its file, or if the total exceeds `BATCH_BYTES`
+ */
 export function lengthOf(ranges: readonly Range[], entries: readonly Entry[]): number {
   const isInside = ([index, offset, length]: Range) =>
     [index, offset, length].every(Number.isInteger) &&
