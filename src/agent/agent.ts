@@ -12,7 +12,7 @@ interface AgentParts {
   readonly configuring: Configuring
   readonly clock: Clock
   readonly log: Log
-  /** The maximum time for `stop`, in ms. Undefined if there is no limit. */
+  /** The time limit for `stop`, in milliseconds, or undefined if there is no limit. */
   readonly stopTimeoutMs: number | undefined
   readonly serf: Serf
   readonly supervisor: Supervisor
@@ -21,7 +21,10 @@ interface AgentParts {
   readonly conditions: Pick<HostConditions, 'announceStop'>
 }
 
-/** The agent. `stop` also stops its services and HAProxy; `handover` keeps them running. */
+/**
+ * A running agent, which can shut down in two ways. `stop` also stops the services and HAProxy, whereas
+ * `handover` leaves them running for the next agent.
+ */
 export class Agent {
   readonly node: string
   readonly configuring: Configuring
@@ -34,7 +37,10 @@ export class Agent {
   #isLeaving = false
   #isRestarting = false
   #failure: ServiceReason | undefined
-  /** Aborted by a second call of `stop`. Then all services are killed. */
+  /**
+   * Aborts when `stop` is called a second time or is about to exceed its time limit. All services are
+   * then killed.
+   */
   readonly #forceStop = new AbortController()
   readonly forcedStop = this.#forceStop.signal
 
@@ -45,34 +51,35 @@ export class Agent {
   }
 
   /**
-   * The reason why the main service has failed permanently. Set only if that failure ended the agent.
+   * The reason why the main service failed permanently, or undefined unless that failure made the agent
+   * stop.
    */
   get failure(): ServiceReason | undefined {
     return this.#failure
   }
 
-  /** Ends the agent because its main service has failed permanently. */
+  /** Stops the agent because its main service has failed permanently. */
   endAfter(failure: ServiceReason | undefined): void {
     this.#failure = failure
     void this.stop({ leave: true })
   }
 
   /**
-   * True if a command has asked this node to leave. Then the service manager must not restart the
-   * agent.
+   * True if a command has asked this node to leave the cluster. In that case, the service manager must
+   * not restart the agent.
    */
   get isLeaving(): boolean {
     return this.#isLeaving
   }
 
-  /** True if this process must start a new agent after the current agent has ended. */
+  /** True if this process must start a new agent once the current agent has shut down. */
   get isRestarting(): boolean {
     return this.#isRestarting && !this.#isStopRequested
   }
 
   /**
-   * Hands over to a new agent in the same process. Does nothing if this agent is already ending or
-   * leaving.
+   * Hands over to a new agent in the same process. Does nothing if this agent is already shutting down
+   * or leaving the cluster.
    */
   restart(): void {
     if (this.#ending !== undefined || this.#isLeaving) return
@@ -83,8 +90,8 @@ export class Agent {
   }
 
   /**
-   * Takes ownership of the scope with everything that was started for this agent. `#end` releases the
-   * scope.
+   * Takes ownership of the scope that holds all of the agent's resources, so that they are released
+   * when the agent shuts down.
    */
   takeOwnership(scope: Scope): void {
     this.#scope = scope
@@ -104,9 +111,10 @@ export class Agent {
   }
 
   /**
-   * Drains and stops the services, leaves the cluster and stops HAProxy. A second call kills the services.
-   * @param options.leave if false, the agent neither drains nor leaves, so other members see it as
-   *   failed
+   * Drains and stops the services, leaves the cluster and stops HAProxy. A second call kills the
+   * services.
+   * @param options.leave If false, the agent neither drains the services nor leaves the cluster, so the
+   *   other members consider it failed.
    */
   stop({ leave }: { readonly leave: boolean }): Promise<void> {
     if (this.#isStopRequested) this.#forceStop.abort()
@@ -115,7 +123,10 @@ export class Agent {
     return this.#ending
   }
 
-  /** Stops the agent after `leave`. If the agent is ending already, only waits for that. */
+  /**
+   * Stops the agent after a call to `leave`. If the agent is already shutting down, waits for the
+   * shutdown to finish.
+   */
   async stopAfterLeave(): Promise<void> {
     const hasLeft = this.#parts.serf.state() === 'left' // false if `leave` failed
     this.#ending ??= this.#end(() => this.#stopAll({ leave: !hasLeft }))
@@ -123,8 +134,9 @@ export class Agent {
   }
 
   /**
-   * Ends without leaving the cluster. The next agent on this host adopts services and HAProxy.
-   * @param options.restartServices the next agent also restarts the services, one by one
+   * Shuts the agent down without leaving the cluster. The services and HAProxy keep running, and the
+   * next agent on this host adopts them.
+   * @param options.restartServices If true, the next agent restarts the services one by one.
    */
   handover({ restartServices = false } = {}): Promise<void> {
     const { components, supervisor, services } = this.#parts
@@ -152,8 +164,9 @@ export class Agent {
   }
 
   /**
-   * Stops everything within `stopTimeoutMs`, if that limit is set. The drains may take half of this
-   * time. After them, the services have a third of it to exit.
+   * Stops everything within `stopTimeoutMs`, if that limit is set. Draining may take half of that time,
+   * and the services then have a third of it to exit. Anything that is still running at 90% of the
+   * limit is killed.
    */
   async #stopInTime(options: { readonly leave: boolean }): Promise<void> {
     const { clock, supervisor, stopTimeoutMs: maxMs } = this.#parts
@@ -186,16 +199,13 @@ export class Agent {
       log.warn({ reason: messageOf(failure) }, 'cannot leave the cluster; stopping the agent anyway')
     if (leave) await Promise.race([this.#leaveCluster().catch(logFailure), aborted(signal)])
     await Promise.race([components.stop('stop'), aborted(signal)])
-    // If the signal was aborted, HAProxy may still run.
+    // Stop the supervisor last. After a forced stop, HAProxy may still be running and has to be killed.
     const kill = () => supervisor.stop({ timeoutMs: 0 })
     signal.addEventListener('abort', () => void kill(), { once: true })
     await (signal.aborted ? kill() : supervisor.stop())
   }
 
-  /**
-   * Runs `wait` with the signal `graceOver`, which is aborted after `maxMs` or by a second call of
-   * `stop`.
-   */
+  /** Calls `wait` with a signal that aborts after `maxMs`, or earlier if the stop is forced. */
   async #withGracePeriod(
     maxMs: number,
     wait: (graceOver: AbortSignal) => Promise<void>,
@@ -206,8 +216,8 @@ export class Agent {
   }
 
   /**
-   * Leaves the cluster. Also sends the leave message directly to the balancers, because gossip takes
-   * longer.
+   * Leaves the cluster. The leave message is also sent directly to the load balancers, because gossip
+   * would take longer to reach them.
    */
   async #leaveCluster(): Promise<void> {
     const { serf } = this.#parts

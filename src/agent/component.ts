@@ -4,39 +4,41 @@ import type { RaisedAlert } from '../operator/diagnostics/index.ts'
 import type { Peers } from '../cluster/peers/index.ts'
 
 /**
- * How an agent ends. With `stop`, the host stops serving. With `handover`, all processes keep running,
- * and the next agent adopts them.
+ * How an agent shuts down. With `stop`, the host stops serving. With `handover`, all processes keep
+ * running and the next agent adopts them.
  */
 export type Ending = 'stop' | 'handover'
 
 /**
- * One part of the agent: its API handlers, alerts and shutdown hooks. The part's timers and sockets
- * belong to the agent's scope.
+ * One component of the agent, with its API handlers, alerts and shutdown hooks. A component's timers
+ * and sockets belong to the agent's scope.
  */
 export interface Component {
-  /** The handlers of some routes of the HTTP API. `routes.ts` joins their tables. */
+  /** The handlers for this component's HTTP API routes, which are defined in `routes.ts`. */
   readonly api?: Partial<Handlers>
-  /** Returns the problems for `status`, `doctor` and the dashboard. */
+  /** Returns the component's current alerts, for `muster status`, `muster doctor` and the dashboard. */
   alerts?(): readonly RaisedAlert[]
   /**
-   * Runs before the services are drained and before this node leaves the cluster. Can be called twice.
-   * @param graceOver aborted when the grace period ends. Then the part must stop waiting. The signal
-   *   may already be aborted at the call
+   * Called before the services are drained and this node leaves the cluster. May be called twice.
+   * @param graceOver Aborts when the grace period is over, at which point the component must stop
+   *   waiting. The signal may already be aborted when the method is called.
    */
   prepareToLeave?(graceOver: AbortSignal): void | Promise<void>
   /**
-   * Waits for open work after the services have ended, while this node is still in the cluster. Can be
-   * called twice.
+   * Waits for the component's remaining work to finish. Called after the services have stopped, while
+   * this node is still in the cluster. May be called twice.
    */
   finishWork?(graceOver: AbortSignal): Promise<void>
   /**
-   * Stops the part's processes, or leaves them running for a `handover`. If `how` is `stop`, the
-   * services have already ended, and this node has left the cluster.
+   * Stops the component's processes, or leaves them running for a `handover`. If `how` is `stop`, the
+   * services have already stopped and this node has left the cluster.
    */
   stop?(how: Ending): void | Promise<void>
 }
 
-/** All components of one agent. They end in the reverse order of their start. */
+/**
+ * All components of one agent. They are shut down in the reverse of the order in which they started.
+ */
 export class Components {
   readonly #all: Component[] = []
   #backend: ApiBackend | undefined
@@ -46,7 +48,10 @@ export class Components {
     this.#all.push(component)
   }
 
-  /** Lets the API answer. Call it when the last component with `api` has been added. */
+  /**
+   * Makes the API start handling requests. Call this after adding the last component that has API
+   * handlers.
+   */
   openApi({ node, peers: { ask } }: { readonly node: string; readonly peers: Peers }): void {
     const handlers: Partial<Handlers> = Object.assign({}, ...this.#all.map(({ api }) => api))
     const endpoints = this.#all.flatMap(({ api = {} }) => Object.keys(api))
@@ -54,7 +59,7 @@ export class Components {
     this.#backend = { node, ask, handlers }
   }
 
-  /** Returns the handlers of all components. Undefined while the agent starts. */
+  /** Returns the API handlers of all components, or undefined while the agent is still starting. */
   backend(): ApiBackend | undefined {
     return this.#backend
   }
@@ -75,7 +80,10 @@ export class Components {
     return this.#newestFirst(component => component.stop?.(how))
   }
 
-  /** Calls all components, also if some of them fail. Then throws the first error. */
+  /**
+   * Runs `call` for every component in reverse order, even if some of the calls fail. Afterwards,
+   * throws the first error.
+   */
   async #newestFirst(call: (component: Component) => void | Promise<void>): Promise<void> {
     await using scope = new Scope()
     for (const component of this.#all) scope.defer(() => call(component))

@@ -1,4 +1,6 @@
-/** Opens the addresses of the dashboard and of `api.listen`, and gives out their keys. */
+/**
+ * Listens on the dashboard's address and on `api.listen`, and issues the keys that give access to them.
+ */
 import { join } from 'node:path'
 import {
   type ApiBackend,
@@ -39,9 +41,9 @@ interface DashboardDeps {
 }
 
 /**
- * The default ports of the dashboard. An agent that runs as root uses a port below 1024. Another user
- * could take a higher port while the agent is down. Open browser tabs would then send their keys to that
- * user.
+ * The dashboard's default ports. An agent that runs as root uses a port below 1024, because any local
+ * user could bind a higher port while the agent is down. Open browser tabs would then send their keys
+ * to that user.
  */
 const PORTS = { root: 737, others: 7375 }
 const HAPROXY_FILE_BYTES_MAX = 64 * 2 ** 20
@@ -56,7 +58,10 @@ export class Dashboard {
   readonly #keys: Keys
   readonly #api: KeyedApi
   readonly #record: (record: AuditRecord) => void
-  /** Resolves to the error if the page's address could not be opened. */
+  /**
+   * Resolves to the error from the last attempt to listen on the dashboard's address, or to undefined
+   * if the attempt succeeded.
+   */
   #listenFailure: Promise<Error | undefined> = Promise.resolve(new Error('not tried yet'))
   #proxySocket: string | undefined
 
@@ -69,9 +74,9 @@ export class Dashboard {
   }
 
   /**
-   * Loads the keys, and opens `api.listen` and the dashboard's address.
-   * @throws ApiListenError if `api.listen` cannot be opened. A failure of the dashboard's address is
-   *   not thrown
+   * Loads the keys, and starts listening on `api.listen` and on the dashboard's address.
+   * @throws ApiListenError if the agent can't listen on `api.listen`. A failure to listen on the
+   *   dashboard's address doesn't throw.
    */
   static async start(config: AgentConfig, deps: DashboardDeps, scope: Scope): Promise<Dashboard> {
     const dashboard = new Dashboard(config, deps)
@@ -79,7 +84,8 @@ export class Dashboard {
     scope.use(dashboard.#api)
     if (config.api.listen !== undefined) await listenForApi(dashboard.#api, config.api.listen)
     const failure = await dashboard.#listen()
-    // Several agents on one machine have the same default address.
+    // Only warn if the address was set explicitly, because several agents on one machine all compete
+    // for the default address.
     if (failure !== undefined && config.dashboard.listen !== undefined)
       deps.log.warn(
         { reason: failure.message },
@@ -88,7 +94,10 @@ export class Dashboard {
     return dashboard
   }
 
-  /** Opens the socket for `dashboard.host`. The balancer must have made its directories. */
+  /**
+   * Opens the socket through which HAProxy serves the dashboard at `dashboard.host`. The load balancer
+   * must already have created its directories.
+   */
   async listenForHaproxy(): Promise<void> {
     const { dashboard, run_dir } = this.#config
     if (dashboard.host === undefined) return
@@ -105,9 +114,9 @@ export class Dashboard {
   }
 
   /**
-   * Returns the API handlers that create, list and revoke keys. The event log records revocations and
-   * new long-lived keys. It does not record the creation of an operator's link, only the actions done
-   * with that link.
+   * Returns the API handlers that create, list and revoke keys. Revocations and new long-lived keys are
+   * recorded in the event log. For an operator's login link, only the actions taken with the link are
+   * recorded, not its creation.
    */
   handlers(serf: Serf, balancing: Balancing | undefined): Partial<Handlers> {
     const keys = this.#keys
@@ -141,9 +150,10 @@ export class Dashboard {
   }
 
   /**
-   * Returns the addresses at which a key with this role can be used. An address that the agent cannot
-   * open is left out: a link to it could reach another program, and reveal the link's secret code.
-   * @throws RefusedError if there is no such address
+   * Returns the addresses at which a key with this role can be used. An address on which the agent
+   * can't listen is left out, because a link to it could reach another program and reveal the link's
+   * secret code.
+   * @throws RefusedError if there is no usable address.
    */
   async #places(
     role: Role,
@@ -173,8 +183,8 @@ export class Dashboard {
   }
 
   /**
-   * Returns the dashboard's HTTPS address. Undefined unless HAProxy's configuration file routes to the
-   * dashboard.
+   * Returns the dashboard's public HTTPS origin, or undefined if HAProxy's configuration file has no
+   * route to the dashboard.
    */
   async #origin(balancing: Balancing): Promise<string | undefined> {
     const { host } = this.#config.dashboard
@@ -188,9 +198,9 @@ export class Dashboard {
   }
 
   /**
-   * Opens the dashboard's address, unless it is already open. Each call tries again, because a port
-   * that was in use may be free now.
-   * @returns the error if the address cannot be opened
+   * Starts listening on the dashboard's address, unless it is already listening. After a failure, each
+   * call tries again, because a port that was in use may have become free.
+   * @returns the error if listening failed.
    */
   #listen(): Promise<Error | undefined> {
     const address = addressOf(this.#config)
@@ -206,8 +216,8 @@ export class Dashboard {
 }
 
 /**
- * Returns the address on which the dashboard listens. Undefined if it has none, or if it equals
- * `api.listen`.
+ * Returns the address on which the dashboard listens, or undefined if it has none or the address is the
+ * same as `api.listen`.
  */
 function addressOf({ balancer, dashboard: { listen }, api }: AgentConfig): Address | undefined {
   if (balancer === undefined || listen === false) return undefined

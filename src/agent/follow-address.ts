@@ -9,10 +9,10 @@ interface FollowDeps extends Omit<Deps, 'random'> {
 }
 
 /**
- * Restarts the agent when the host's IP address changes. If the configuration names the old address, a
- * restart would not help, so an alert is raised instead.
- * @param ip the address at which other members reach this node
- * @returns a function that returns the current alerts
+ * Restarts the agent when the host's IP address changes. If the configuration sets the old address
+ * explicitly, a restart wouldn't help, so an alert is raised instead.
+ * @param ip The address at which other members reach this node.
+ * @returns a function that returns the current alerts.
  */
 export function followAddress(
   ip: string,
@@ -34,20 +34,20 @@ export function followAddress(
 }
 
 /**
- * True if `ip` is a shared address of the balancers. It is not this host's own address, because it can
- * move to another host.
+ * Returns true if `ip` is one of the load balancers' virtual IPs. A virtual IP doesn't count as this
+ * host's address, because it can move to another host.
  */
 function isShared(ip: string, readConfig: () => AgentConfig): boolean {
   try {
     return readConfig().balancer?.address.includes(ip) === true
   } catch {
-    return false // `settingWith` names the error, and no agent starts
+    return false // `settingWith` reports the invalid configuration, which prevents a restart
   }
 }
 
 /**
- * Returns the name of the setting that pins the agent to `ip`. Undefined if a restarted agent could use
- * another address.
+ * Returns the name of the setting that pins the agent to `ip`, or undefined if a restarted agent could
+ * use another address.
  */
 function settingWith(ip: string, readConfig: () => AgentConfig): string | undefined {
   try {

@@ -1,6 +1,7 @@
 /**
- * agent: starts the other modules and connects them. `start.ts` lists the parts, and `components/` has
- * the code that connects each one. No module imports the agent; only the command line starts it.
+ * The agent module starts all the other modules and wires them together. `start.ts` lists the agent's
+ * components, and `components/` contains the code that wires up each of them. Only the command line
+ * imports this module.
  */
 export type { Agent } from './agent.ts'
 export { balancerConfigOf } from './balancer/balancer-config.ts'

@@ -1,4 +1,4 @@
-/** Joins the promised API and the internal routes of all modules. */
+/** Combines the public API's routes with the internal routes of all modules. */
 import { ACME_ROUTES } from '../balancer/acme/routes.ts'
 import { DRAIN_ROUTES } from '../balancer/drain/routes.ts'
 import { METRICS_ROUTES } from '../balancer/metrics/routes.ts'
@@ -34,7 +34,8 @@ const INTERNAL_ROUTES = {
 }
 type Internal = typeof INTERNAL_ROUTES
 
-// This gives handlers, `peers.ask` and `apiRequest` the types of the internal routes.
+// Extend `Routes`, so that handlers, `peers.ask` and `apiRequest` know the types of the internal
+// routes.
 declare module '../cluster/api/index.ts' {
   interface Routes extends Internal {}
 }

@@ -61,11 +61,13 @@ import { prepareShipping } from './components/shipping.ts'
 import { feedTraefik } from './components/traefik.ts'
 
 /**
- * Starts the parts of the agent, one in each line. A new capability is one more line.
- * The order matters: a part uses earlier ones, and ends before them.
- * Resolves when the node gossips, its services have processes and, on a balancer, HAProxy takes
- * traffic. Joining continues in the background.
- * @throws the first error. All parts are stopped then, except services of an earlier agent
+ * Starts the agent's components, one per line. The order matters, because each component may use the
+ * earlier ones and is stopped before them.
+ *
+ * Resolves once gossip is running, the services' processes have started and, on a load balancer,
+ * HAProxy accepts traffic. Joining the cluster continues in the background.
+ * @throws the first error that occurs. Everything that was started is then stopped again, but services
+ *   adopted from a previous agent keep running.
  */
 export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<Agent> {
   const { signal } = deps.startupAbort
@@ -74,7 +76,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const components = new Components()
   const host = { ...deps, config, scope, signal, components }
 
-  // The host alone.
+  // Components that only involve this host and start before gossip.
   await claimHost(host)
   const shipping = await prepareShipping(host)
   const eventLogWriter = await startEventLog(host)
@@ -86,7 +88,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const conditions = announceConditions(host, supervisor, tags)
   const containers = await findContainers(host, tags)
 
-  // The node.
+  // Gossip, and the components that make this host a member of the cluster.
   const node = await startGossip(host, eventLogWriter, supervisor, tags)
   const overrides = keepOverrides(node)
   const docker = await createDockerProvider(node, containers)
@@ -105,7 +107,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const scheduler = await scheduleReplicas(node, overrides, applications)
   const handlers = handleEvents(node)
 
-  // The parts that change and explain a running node.
+  // Components that let operators change and inspect the running node.
   const services = manageServices(node, { balancing, containers, scheduler, overrides, applications })
   const configuring = await manageConfiguration(node, config, {
     ...balancer,
@@ -144,7 +146,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   await listenForRpc(node, agent)
   components.openApi(node)
 
-  // Work in the background.
+  // Background tasks.
   await shipping.start(node, agent, balancing)
   joinCluster(node, agent, balancing)
   expelAbsentMembers(node, { balancing, docker, firewall })
@@ -154,7 +156,8 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   renewCertificates(node, balancer)
   watchConfiguration(node, configuring)
 
-  eventLogWriter.recordAtEnd('stopped') // instead of a failed start, because the start is complete
+  // Startup succeeded, so the final record must no longer report a failed startup.
+  eventLogWriter.recordAtEnd('stopped')
   agent.takeOwnership(scope.move())
   endWithMainService(node, agent)
   return agent

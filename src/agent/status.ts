@@ -29,12 +29,12 @@ interface StatusDeps {
   readonly schedules: Pick<Cron, 'reports'>
 }
 
-/** Answers `GET /v1/status`. */
+/** Builds the response to `GET /v1/status`. */
 export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
   const { node, pid, serf, supervisor, balancing, sources } = deps
   const { alerts, missing, scale } = await quickReport(sources)
   const members = { alive: 0, leaving: 0, left: 0, failed: 0 }
-  // `none` exists only on the wire. No member in the list has it.
+  // The status `none` only occurs in the wire protocol, so no listed member actually has it.
   for (const { status } of serf.members()) if (status !== 'none') members[status]++
   const services = supervisor.services().map(service => serviceReport(service, sources.clock.wallMs()))
   const certificates = sources.certificates().map(certificateReport)
@@ -69,10 +69,14 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
   }
 }
 
-/** Makes the report of a service. `why` is a code with fields, and `reason` is its sentence. */
+/**
+ * Builds the status report of a service. `why` holds the reason as a code with fields, and `reason`
+ * holds the same reason as a sentence.
+ */
 function serviceReport(service: ServiceStatus, nowMs: number): ServiceReport {
   const { name, state, pid, restarts, endpoint, spec, difference } = service
-  // Without another reason, report too much memory, a replacement, an outdated configuration or a recent crash.
+  // If the supervisor gives no reason, report the first that applies: excessive memory use, a
+  // replacement, an outdated configuration or a recent crash.
   const outdated = difference && ({ code: `service-${difference}` } as const)
   const replacement = replacementOf(service, Math.max(0, nowMs - service.since))
   const tooLarge = service.tooLarge && ({ code: 'service-too-large', ...service.tooLarge } as const)
@@ -99,8 +103,8 @@ function recentCrashOf(service: ServiceStatus, nowMs: number) {
 }
 
 /**
- * Builds the balancer's section of the status.
- * @param missing servers that are not in HAProxy, because their services are not ready
+ * Builds the load balancer's section of the status.
+ * @param missing The servers that aren't in HAProxy because their services aren't ready.
  */
 async function balancerReport(
   balancing: Balancing,
@@ -149,13 +153,15 @@ async function balancerReport(
           slot,
           source,
           why,
-          // Unlike `name`, `id` has the port even if the member has only one server in the pool.
+          // Unlike `name`, `id` always includes the port, even if the member has only one server in the
+          // pool.
           id: `${pool.name}/${memberOf({ name, port })}:${port}`,
         })),
         ...missing
           .filter(absent => absent.pool === pool.name)
           .map(({ server }) => server)
-          // A server may have come while members were asked about it.
+          // Avoid duplicates: a missing server may have been added to the pool while the members were
+          // being queried.
           .filter(({ address }) => !pool.servers.some(server => formatAddress(server) === address)),
       ],
     })),

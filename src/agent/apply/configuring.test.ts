@@ -25,7 +25,7 @@ const PREVIEW: Preview = {
   after: '',
 }
 
-/** The configuration of a site whose servers may take so long. */
+/** Returns a configuration in which the pool `web` has the given server timeout. */
 function siteWith(server: string): AgentConfig {
   const path = join(directory, 'muster.yaml')
   writeFileSync(path, JSON.stringify({ balancer: { pools: { web: { timeouts: { server } } } } }))
@@ -33,26 +33,26 @@ function siteWith(server: string): AgentConfig {
 }
 
 /**
- * A balancer that takes everything, but for plans that are out of date; it writes down what it
- * was asked for.
+ * A host with a fake load balancer, which records each change that it is asked to apply. It accepts
+ * every change unless the plan is stale.
  */
 class Site {
   readonly orders: Order[] = []
   readonly outcomes: string[] = []
   services: string[] = []
   preview: Preview | Promise<Preview> = PREVIEW
-  /** Rolls the last change back, as a failed instance does. */
+  /** Rolls back the last change, as the agent does when a new instance fails. */
   undo: ((reason: string) => Promise<void>) | undefined
   written = siteWith('30s')
   applied = { settings: this.written.balancer } as SettingsWithTemplate
   configuring!: Configuring
 
-  /** The servers' time limit in the settings that the balancer got last. */
+  /** The server timeout in the settings that were last applied to the load balancer. */
   get serverMs(): number | undefined {
     return this.applied.settings.pools['web']?.timeouts.server
   }
 
-  /** Starts with the configuration that is written. */
+  /** Starts with the configuration in `written`. */
   async start(): Promise<this> {
     const balancing = {
       applied: this.applied,

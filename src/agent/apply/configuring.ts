@@ -20,23 +20,29 @@ import { keyAlerts, restartKeys, tagsAfterReload, withCurrentRole } from './relo
 interface ApplyQuery {
   readonly user?: string | undefined
   /**
-   * The id of a plan that was shown earlier. Nothing is applied if the changes now differ from that
-   * plan.
+   * The ID of a plan that the operator saw earlier. If the changes no longer match that plan, nothing
+   * is applied.
    */
   readonly plan?: string | undefined
   readonly dryRun: boolean
-  /** Reloads HAProxy even if nothing differs. */
+  /** If true, HAProxy is reloaded even if nothing has changed. */
   readonly reload?: boolean | undefined
 }
 
 interface ConfiguringDeps {
-  /** Reads files, environment and flags again. @throws ConfigError */
+  /**
+   * Reads the configuration again from the files, environment variables and command-line flags.
+   * @throws ConfigError
+   */
   readonly readConfig: (releaseSets: ReleaseSets) => AgentConfig
-  /** Changes the releases of a configuration, and nothing else. @throws ConfigError */
+  /**
+   * Returns a copy of `config` in which only the applications' releases are replaced.
+   * @throws ConfigError
+   */
   readonly withReleaseSets: (config: AgentConfig, releaseSets: ReleaseSets) => AgentConfig
   /**
-   * Saves a copy of the configuration files. A later agent uses the copy if the files are broken. Never
-   * throws.
+   * Saves a copy of the configuration files, which a later agent falls back to if the originals are
+   * invalid. Never throws.
    */
   readonly saveFiles: (config: AgentConfig) => Promise<void>
   readonly balancing: Balancing | undefined
@@ -51,7 +57,7 @@ interface ConfiguringDeps {
   }
 }
 
-/** The configuration to which a failed `apply` returns. */
+/** The configuration to roll back to if an `apply` fails. */
 interface Fallback {
   readonly config: AgentConfig
   readonly balancer: SettingsWithTemplate | undefined
@@ -67,10 +73,16 @@ const EMPTY_BALANCER_PLAN = {
 } as const
 const SETTINGS_IN_RECEIPT_MAX = 32
 
-/** Owns the active configuration. Applies the files, and rolls a failed change back. */
+/**
+ * Owns the agent's active configuration. Applies changes from the configuration files, and rolls back a
+ * change that fails.
+ */
 export class Configuring {
   readonly #deps: ConfiguringDeps
-  /** The configuration at the agent's start. Some settings keep these values until a restart. */
+  /**
+   * The configuration with which the agent started. Settings that require a restart still have these
+   * values.
+   */
   readonly #atStart: AgentConfig
   #active: AgentConfig
   #fallback: Fallback | undefined
@@ -83,17 +95,27 @@ export class Configuring {
     this.#deps = deps
   }
 
-  /** The last configuration that was applied. Some of its settings may still need a restart. */
+  /**
+   * The configuration that was applied last. Some of its settings may not take effect until the agent
+   * restarts.
+   */
   get active(): AgentConfig {
     return this.#active
   }
 
-  /** Reads the operator's files again, with the releases that are active. @throws ConfigError */
+  /**
+   * Reads the configuration files again, and combines them with the active releases.
+   * @throws ConfigError
+   */
   readFiles(): AgentConfig {
     return this.#deps.readConfig(this.#active.releaseSets)
   }
 
-  /** Returns the active configuration with another release of one application. @throws ConfigError */
+  /**
+   * Returns a copy of the active configuration in which `application` has the given releases. If
+   * `releaseSet` is undefined, the application is left out.
+   * @throws ConfigError
+   */
   withReleaseSet(application: string, releaseSet: ReleaseSet | undefined): AgentConfig {
     const { [application]: _, ...others } = this.#active.releaseSets
     return this.#deps.withReleaseSets(this.#active, {
@@ -102,28 +124,34 @@ export class Configuring {
     })
   }
 
-  /** Checks that `setReleaseSet` would work. @throws ConfigError, TagsTooLargeError, RefusedError */
+  /**
+   * Checks that `setReleaseSet` would succeed, without changing anything.
+   * @throws ConfigError, TagsTooLargeError, RefusedError
+   */
   async checkReleaseSet(application: string, releaseSet: ReleaseSet): Promise<void> {
     const next = this.withReleaseSet(application, releaseSet)
     this.#deps.services.assertApplicable(next.services, this.#tagsAfter(next))
-    if (isDeepStrictEqual(next.balancer, this.#active.balancer)) return // the check costs as much as all pools
+    // Planning is expensive, because it covers all pools.
+    if (isDeepStrictEqual(next.balancer, this.#active.balancer)) return
     const { refusal } = (await this.#planBalancer(balancerSettingsIn(next))) ?? {}
     if (refusal !== undefined) throw new RefusedError(refusal)
   }
 
   /**
-   * Activates a release of one application, or removes the application. The services change in the
-   * background. Nothing is undone if they fail: the deploy's job decides that.
-   * @throws ConfigError, TagsTooLargeError, RefusedError, the errors of `Balancing.apply`
+   * Activates a release of an application, or removes the application if `releaseSet` is undefined. The
+   * services are updated in the background. If they fail, this method doesn't roll back, because the
+   * deploy job makes that decision.
+   * @throws ConfigError, TagsTooLargeError, RefusedError, or any error of `Balancing.apply`
    */
   setReleaseSet(application: string, releaseSet: ReleaseSet | undefined, actor: string): Promise<void> {
     const { services } = this.#deps
     return this.#queue.run(async () => {
-      // Its automatic rollback would bring the former release back.
+      // If the pending `muster apply` were rolled back, it would also restore the previous release.
       if (services.mayRollBack)
         throw new RefusedError('another "muster apply" is still in progress on this host')
       const all = this.withReleaseSet(application, releaseSet)
-      // `muster restart` may have read a newer `env_file` of another service.
+      // Keep the other applications' services as they are now, because `muster restart` may have given
+      // them newer values from an `env_file`.
       const others = services.wanted.filter(spec => spec.application !== application)
       const own = all.services.filter(spec => spec.application === application)
       const next = { ...all, services: [...others, ...own] }
@@ -138,37 +166,43 @@ export class Configuring {
     })
   }
 
-  /** Returns what `apply` would change. @throws ConfigError, the errors of `Balancing.plan` */
+  /**
+   * Returns the changes that `apply` would make.
+   * @throws ConfigError, or any error of `Balancing.plan`
+   */
   async plan(): Promise<PlanReport> {
     const problem = this.#lastProblem
     const next = this.readFiles()
     const plan = this.#planFor(next, await this.#planBalancer(balancerSettingsIn(next)))
     const hasChanges = plan.method !== 'nothing' || plan.settings.length + plan.services.length > 0
-    // The files have the active configuration again. But meanwhile, newer files may have failed.
+    // If the files match the active configuration again, clear the alert about the last failure. Keep
+    // it if another change failed while the plan was being computed.
     if (!hasChanges && this.#lastProblem === problem) this.#lastProblem = undefined
     return plan
   }
 
   /**
-   * Applies the configuration in the files. If the balancer refuses its settings, nothing changes. If
-   * the change replaces a working service and a new instance fails, the whole change is undone later.
-   * @param query `user` is `SIGHUP` or `watch` if the request does not come from an operator
-   * @param readConfig reads the files again, after the previous change is complete
-   * @throws ConfigError, TagsTooLargeError, the errors of `Balancing.apply`
+   * Applies the configuration files. If the load balancer rejects its new settings, nothing changes. If
+   * the change replaces a working service and a new instance fails, the whole change is rolled back
+   * later.
+   * @param query Its `user` is `SIGHUP` or `watch` if the request came from a signal or the file
+   *   watcher instead of an operator.
+   * @param readConfig Reads the new configuration. It is called once the previous change has finished.
+   * @throws ConfigError, TagsTooLargeError, or any error of `Balancing.apply`
    */
   async apply(query: ApplyQuery, readConfig = () => this.readFiles()): Promise<ApplyReport> {
     if (query.dryRun) return { plan: await this.plan(), isApplied: false }
     const { balancing, services } = this.#deps
     return this.#change(query, async actor => {
-      const next = readConfig() // `#change` records a ConfigError in the event log
-      services.assertApplicable(next.services, this.#tagsAfter(next)) // before HAProxy changes
-      // A configuration whose instances are not ready yet is nothing to return to.
+      const next = readConfig() // if this throws, `#change` records the error in the event log
+      services.assertApplicable(next.services, this.#tagsAfter(next)) // fail before HAProxy is changed
+      // Don't use a configuration as the rollback target until its instances are ready.
       const fallback = (services.mayRollBack ? this.#fallback : undefined) ?? {
         config: { ...this.#active, services: services.wanted },
         balancer: balancing?.applied,
       }
       const nextBalancer = balancerSettingsIn(next)
-      // Ignores errors, because `balancing.apply` throws them below.
+      // Errors can be ignored here, because `balancing.apply` throws the same errors below.
       const balancerPlan = await this.#planBalancer(nextBalancer).catch(() => undefined)
       const plan = this.#planFor(next, balancerPlan)
       const changes = plan.settings.filter(({ path }) => path.startsWith('balancer.'))
@@ -185,10 +219,10 @@ export class Configuring {
   }
 
   /**
-   * Applies the balancer's current configuration again, because label routes have changed. Reads
-   * neither `muster.yaml` nor the template.
-   * @param what the cause, for the receipt
-   * @throws the errors of `Balancing.apply`
+   * Reapplies the load balancer's current settings after the routes from container labels have changed.
+   * The configuration files and the HAProxy template aren't read again.
+   * @param what The cause of the change, which is recorded in the receipt.
+   * @throws any error of `Balancing.apply`
    */
   async applyAgain(actor: string, what: string): Promise<void> {
     const { balancing } = this.#deps
@@ -202,7 +236,7 @@ export class Configuring {
   }
 
   /**
-   * Checks the configuration files. Returns the problem if they are invalid or HAProxy refuses the
+   * Checks the configuration files, and returns the problem if they are invalid or HAProxy rejects the
    * settings.
    */
   async fileProblem(): Promise<BalancerProblem | undefined> {
@@ -211,26 +245,27 @@ export class Configuring {
       return refusal === undefined ? undefined : { code: 'config-refused', message: refusal }
     } catch (failure) {
       const problem = problemOf(failure)
-      // Other errors are not about the files. For example, HAProxy does not answer.
+      // Ignore errors that say nothing about the files, such as HAProxy not responding.
       return problem.code === 'template' || problem.code === 'config-invalid' ? problem : undefined
     }
   }
 
   /**
-   * Returns an alert if the keys in the files differ from the keys that this agent uses.
-   * @param clusterKey the current primary key of gossip
+   * Returns alerts if the keys in the configuration files differ from the keys that this agent is
+   * using.
+   * @param clusterKey The primary key that currently encrypts gossip.
    */
   keyAlerts(clusterKey: Uint8Array | undefined): RaisedAlert[] {
     try {
       return keyAlerts(this.#atStart, clusterKey, this.readFiles())
     } catch {
-      return [] // `fileProblem` reports that
+      return [] // `fileProblem` reports invalid files
     }
   }
 
   /**
-   * Applies the balancer's settings. For new host names, first copies the certificates from the other
-   * balancers, so that HAProxy gets each name together with its certificate.
+   * Applies the load balancer's settings. The certificates for new domains are first copied from the
+   * other load balancers, so that HAProxy gets each domain together with its certificate.
    */
   async #applyBalancer(
     next: SettingsWithTemplate,
@@ -261,8 +296,8 @@ export class Configuring {
   }
 
   /**
-   * Returns a function that undoes an `apply` by restoring `fallback`. The function does nothing if
-   * another `apply` has followed meanwhile. It never rejects.
+   * Returns a function that rolls back an `apply` by restoring `fallback`. The function does nothing if
+   * there has been another `apply` in the meantime, and it never rejects.
    */
   #undoTo(fallback: Fallback, actor: string): (reason: string) => Promise<void> {
     const { balancing, eventLog } = this.#deps
@@ -285,12 +320,15 @@ export class Configuring {
         })
   }
 
-  /** Applies all settings except the balancer's. @param undo see `HostServices.change` */
+  /**
+   * Applies all settings except those of the load balancer.
+   * @param undo Rolls back the change if a new instance fails. See `HostServices.change`.
+   */
   async #applyOthers(next: AgentConfig, undo?: (reason: string) => Promise<void>): Promise<void> {
     const { services, handlers, tags, saveFiles } = this.#deps
     const ownTags = this.#tagsAfter(next)
     services.change(next.services, ownTags, undo)
-    const { balancer } = this.#active // adding or removing a balancer needs a restart
+    const { balancer } = this.#active // adding or removing the load balancer requires a restart
     this.#active = { ...next, balancer: balancer && (next.balancer ?? balancer) }
     this.#deps.overrides?.configure(scaledNamesIn(this.#active))
     handlers.replace(next.event_handlers.map(parseHandler))
@@ -303,12 +341,13 @@ export class Configuring {
     const { ownTags } = this.#deps.tags
     const tags = tagsAfterReload(ownTags, this.#active.node.tags, next.node.tags)
     const hasBalancer = this.#deps.balancing !== undefined
-    const willHaveBalancer = next.balancer !== undefined // the role changes at the restart
+    const willHaveBalancer = next.balancer !== undefined // the role doesn't change until the agent restarts
     return hasBalancer === willHaveBalancer ? tags : withCurrentRole(tags, ownTags)
   }
 
   /**
-   * Waits for the previous change to end, runs `makeChange`, and writes the outcome to the event log.
+   * Waits for the previous change to finish, runs `makeChange`, and records the outcome in the event
+   * log.
    */
   async #change(
     query: ApplyQuery,
@@ -319,7 +358,8 @@ export class Configuring {
     try {
       const report = await this.#queue.run(async () => {
         const made = await makeChange(actor)
-        this.#lastProblem = undefined // in this turn, because the next one can be the undo of this change
+        // Clear this inside the queued job, because the next job may be a rollback that sets it.
+        this.#lastProblem = undefined
         return made
       })
       const settings = settingsActivatedBy(report.plan)
@@ -357,7 +397,8 @@ function problemOf(failure: unknown): BalancerProblem {
 }
 
 /**
- * True if a failed change needs an alert: the files have an error, or no operator has seen the failure.
+ * Returns true if a failed change should raise an alert, either because the files contain an error or
+ * because no operator saw the failure.
  */
 function needsAlert(failure: unknown, actor: string): boolean {
   if (actor === 'SIGHUP' || actor === 'watch') return true
@@ -373,7 +414,10 @@ function alertCodeOf(failure: unknown): BalancerProblem['code'] {
   return code === 'template' || code === 'config-refused' ? code : 'config-invalid'
 }
 
-/** Returns the error message without lines of the files, because they may contain secrets. */
+/**
+ * Returns the error message without any excerpts from the configuration files, because they may contain
+ * secrets.
+ */
 function messageWithoutExcerpts(failure: unknown): string {
   if (!(failure instanceof ConfigError)) return messageOf(failure)
   const problems = failure.problems.map(({ where, message }) =>
@@ -393,7 +437,8 @@ function reportOf(plan: PlanReport, receipt: Receipt | undefined): ApplyReport {
 }
 
 /**
- * Returns the paths of the changed settings that take effect at once, without a restart of the agent.
+ * Returns the paths of the changed settings that take effect immediately, without a restart of the
+ * agent.
  */
 function settingsActivatedBy({ settings, restart }: PlanReport): string[] {
   const paths = settings.map(({ path }) => path)

@@ -4,8 +4,8 @@ import type { RaisedAlert } from '../../operator/diagnostics/index.ts'
 type Tags = Readonly<Record<string, string>>
 
 /**
- * Returns the node's own tags after a reload has changed the configured tags from `before` to
- * `next`. Other tags stay, such as those that were set with `muster tags`.
+ * Returns this node's tags after a reload has changed the configured tags from `before` to `next`. All
+ * other tags are kept, such as those that were set with `muster tags`.
  */
 export function tagsAfterReload(ownTags: Tags, before: Tags, next: Tags): Record<string, string> {
   const tags = { ...ownTags }
@@ -19,21 +19,22 @@ export function tagsAfterReload(ownTags: Tags, before: Tags, next: Tags): Record
 }
 
 /**
- * Returns `newTags`, but with the tag `role` from `currentTags`. The role must not change yet, because
- * a balancer is added or removed only when the agent restarts. Drains ask all nodes with
- * `role=balancer`, so only running balancers may have this role.
+ * Returns `newTags` with the `role` tag taken from `currentTags`. The role must not change yet, because
+ * a load balancer is only added or removed when the agent restarts. A drain queries every member with
+ * `role=balancer`, so only running load balancers may have that role.
  */
 export function withCurrentRole(newTags: Tags, currentTags: Tags): Record<string, string> {
   const { role: _, ...others } = newTags
   return currentTags['role'] === undefined ? others : { ...others, role: currentTags['role'] }
 }
 
-/** Returns the changed keys of `muster.yaml` that need a restart of the agent. */
+/** Returns the keys of the changed settings that only take effect after the agent restarts. */
 export function restartKeys(running: AgentConfig, next: AgentConfig): string[] {
-  // The default of `node.name`, which is the host's name, does not count.
+  // Compare `node.name` only if it is set explicitly, because its default is the hostname.
   const values: readonly (readonly [string, unknown, unknown])[] = [
     ['node.name', running.node.isNamed && running.node.name, next.node.isNamed && next.node.name],
-    // The running agent changes its keys itself. `keyAlerts` tells if the next one would have others.
+    // Ignore the cluster keys, because a running agent can change them without a restart. `keyAlerts`
+    // warns if the next agent would start with different keys.
     ['cluster', { ...running.cluster, keys: 0 }, { ...next.cluster, keys: 0 }],
     ['balancer', running.balancer === undefined, next.balancer === undefined],
     ['balancer.haproxy', running.balancer?.haproxy, next.balancer?.haproxy],
@@ -51,9 +52,9 @@ export function restartKeys(running: AgentConfig, next: AgentConfig): string[] {
 }
 
 /**
- * Returns an alert if a restart would change the cluster key or the balancer key, because the files
- * contain a different key than the running agent uses.
- * @param clusterKey the current primary key of gossip
+ * Returns an alert if a restart would change the cluster key or the balancer key, because the
+ * configuration files contain a different key from the one that the running agent uses.
+ * @param clusterKey The primary key that currently encrypts gossip.
  */
 export function keyAlerts(
   running: AgentConfig,

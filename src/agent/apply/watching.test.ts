@@ -8,7 +8,7 @@ import type { AgentConfig } from '../../config/index.ts'
 import { startWatching } from './watching.ts'
 import { until } from '../../../test/harness/wait.ts'
 
-/** Looks two hundred times a second. */
+/** A clock whose timers all fire after 5 ms, so that the files are polled 200 times a second. */
 const quick: Clock = { ...systemClock, after: (_delayMs, fn) => systemClock.after(5, fn) }
 
 test('after a change of the configuration, the agent watches the new template instead of the old one', async () => {

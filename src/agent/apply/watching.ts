@@ -8,16 +8,16 @@ const POLL_MS = 1_000
 type Configurable = Pick<Configuring, 'active' | 'apply'>
 
 /**
- * Implements `balancer.watch`: applies the configuration again when a configuration file, the
- * template or a certificate changes. Polls the files once a second, because the kernel does not
- * report changes on network disks or in newly mounted directories.
+ * Implements `balancer.watch`, which reapplies the configuration whenever a configuration file, the
+ * HAProxy template or a certificate changes. The files are polled once a second, because the kernel
+ * doesn't report changes on network file systems or in newly mounted directories.
  */
 export function startWatching(
   configuring: Configurable,
   deps: Omit<Deps, 'random'>,
   scope: Scope,
 ): void {
-  if (configuring.active.balancer === undefined) return // adding a balancer needs a restart
+  if (configuring.active.balancer === undefined) return // adding a load balancer requires a restart
   scope.run(signal => watch(configuring, deps, signal))
 }
 
@@ -26,7 +26,7 @@ async function watch(
   { clock, log }: Omit<Deps, 'random'>,
   signal: AbortSignal,
 ): Promise<void> {
-  /** The file versions that the agent has last applied. Undefined while the files are not watched. */
+  /** The file versions that the agent applied last, or undefined while watching is turned off. */
   let applied: FileVersions | undefined
   let previous: FileVersions = new Map()
   const poll = async () => {
@@ -39,10 +39,12 @@ async function watch(
     const paths = watchedPaths(active)
     const current = await readVersions(paths)
     if (applied === undefined) log.info({ paths }, 'watching the configuration')
-    // An editor may still be writing, so the files must be the same in two polls.
+    // An editor may still be writing the files, so wait until two consecutive polls see the same
+    // versions.
     const isChanged = applied !== undefined && differs(current, applied) && !differs(current, previous)
-    if (isChanged) await apply(configuring, log) // after an error, tries again at the next change
-    // After a change, `applied` becomes `current`. Otherwise, newly watched files are added.
+    if (isChanged) await apply(configuring, log) // if this fails, it is retried when the files next change
+    // After a change, record all current versions as applied. Otherwise, only add the files that
+    // weren't watched before.
     const before = isChanged ? undefined : applied
     applied = new Map([...current].map(([path, version]) => [path, before?.get(path) ?? version]))
     previous = current
@@ -59,7 +61,10 @@ function watchedPaths({ files, balancer }: AgentConfig): string[] {
   return [...new Set([...files, ...(template.startsWith('/') ? [template] : []), ...certificates])]
 }
 
-/** True if a file has changed. Ignores newly watched files, which appear only in `now`. */
+/**
+ * Returns true if any file's version has changed. Files that aren't in `before` are ignored, because
+ * they have only just been added to the watch list.
+ */
 function differs(now: FileVersions, before: FileVersions): boolean {
   return [...now].some(([path, version]) => before.has(path) && before.get(path) !== version)
 }

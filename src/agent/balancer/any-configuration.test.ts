@@ -10,7 +10,7 @@ import { type Random, seededRandom } from '../../base/tools/index.ts'
 import { loadConfig } from '../../config/index.ts'
 import { balancerConfigOf } from './balancer-config.ts'
 
-/** For other configurations, change these two. */
+/** Change `COUNT` and `SEED` to test other configurations. */
 const COUNT = 60
 const SEED = 1
 
@@ -43,15 +43,15 @@ test(`HAProxy accepts ${COUNT} random combinations of settings without a warning
   for (let nth = 0; nth < COUNT; nth++) {
     const random = seededRandom(SEED * 1_000_000 + nth)
     const drawn = { balancer: balancerFrom(random) }
-    writeFileSync(file, JSON.stringify(drawn)) // JSON is YAML
+    writeFileSync(file, JSON.stringify(drawn)) // Valid JSON is also valid YAML.
     const outcome = await complaintsOfHaproxy(pools => serversFor(pools, random))
     expect(outcome, `seed ${SEED}, configuration ${nth}: ${JSON.stringify(drawn)}`).toEqual([0, []])
   }
 })
 
 /**
- * Free slots have one address, and so one cookie, which nobody is given: they are in
- * maintenance.
+ * A harmless warning. All free slots have the same address and therefore the same cookie, but no client
+ * gets that cookie because the slots are in maintenance mode.
  */
 const FREE_SLOTS = 'We generated two equal cookies for two different servers'
 
@@ -65,13 +65,17 @@ test.each(PAGES)('the examples of %s are valid configurations', async path => {
     copyFileSync(certificate, join(directory, name))
   for (const example of examples) {
     writeFileSync(file, example)
-    // For `tls.hosts`, HAProxy needs files that only a running agent makes. See test/e2e/https/https.test.ts.
+    // With `tls.hosts`, HAProxy needs files that only a running agent creates.
+    // test/e2e/https/https.test.ts covers that case.
     if (example.includes('hosts:')) loadConfig({ files: [{ kind: 'file', path: file }] })
     else expect(await complaintsOfHaproxy(), example).toEqual([0, []])
   }
 })
 
-/** HAProxy's exit code and warnings about what it is given for the configuration in `file`. */
+/**
+ * Renders the configuration in `file` and checks the result with `haproxy -c`.
+ * @returns HAProxy's exit code, and its warnings and alerts
+ */
 async function complaintsOfHaproxy(serversOf: (pools: readonly string[]) => WantedServer[] = () => []) {
   const config = loadConfig({ files: [{ kind: 'file', path: file }] })
   if (config.balancer === undefined) throw new Error('no balancer')
@@ -89,7 +93,10 @@ async function complaintsOfHaproxy(serversOf: (pools: readonly string[]) => Want
 
 const PATH = { PATH: `${process.env['PATH'] ?? ''}:/usr/sbin` }
 
-/** Any balancer that the schema takes; what excludes one another is not drawn together. */
+/**
+ * Generates random `balancer` settings that the schema accepts. Mutually exclusive settings are never
+ * combined.
+ */
 function balancerFrom(random: Random): object {
   const draw = <T>(...from: readonly T[]): T => from[random.below(from.length)] as T
   const maybe = (key: string, ...from: readonly unknown[]) =>

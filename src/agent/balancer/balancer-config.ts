@@ -1,18 +1,25 @@
-/** Translates the agent's configuration for the module `haproxy`, and checks it before the start. */
+/**
+ * Converts the agent's configuration to that of the `haproxy` module, and validates it before the agent
+ * starts.
+ */
 import { CertificateFiles } from '../../balancer/acme/index.ts'
 import { type Deps, formatAddress } from '../../base/tools/index.ts'
 import type { BalancerConfig } from '../../balancer/haproxy/index.ts'
 import { acmeHosts } from '../certificates/start-certificates.ts'
 import type { AgentConfig, CompleteBalancerSettings } from '../../config/index.ts'
 
-/** The balancer's settings, with the text of the user's template. */
+/** The load balancer's settings, together with the contents of the user's HAProxy template. */
 export interface SettingsWithTemplate {
   readonly settings: CompleteBalancerSettings
-  /** The text of the template. If undefined, the template's file is read. */
+  /** The contents of the template. If undefined, they are read from the template file. */
   readonly template?: string | undefined
 }
 
-/** Adds the text of the user's template, unless it is there already. @throws TemplateError */
+/**
+ * Reads the user's template file and adds its contents to the settings. Does nothing if the contents
+ * are already present or the template is built in.
+ * @throws TemplateError
+ */
 export async function withTemplateText(given: SettingsWithTemplate): Promise<SettingsWithTemplate> {
   const { settings, template } = given
   if (template !== undefined || isBuiltIn(settings.template)) return given
@@ -25,8 +32,8 @@ function isBuiltIn(template: string): template is 'slots' | 'named' {
 }
 
 /**
- * Translates the agent's settings into the configuration of the module `haproxy`.
- * @param ip the address of this node
+ * Converts the agent's settings to the configuration of the `haproxy` module.
+ * @param ip This node's IP address.
  */
 export function balancerConfigOf(
   {
@@ -52,7 +59,10 @@ export function balancerConfigOf(
   }
 }
 
-/** Writes the first files for `tls.hosts`, because HAProxy checks that they exist. */
+/**
+ * Writes the initial certificate files for `tls.hosts`, because HAProxy rejects a configuration that
+ * refers to missing files.
+ */
 export async function writePlaceholder(
   { state_dir }: AgentConfig,
   settings: CompleteBalancerSettings,
@@ -62,10 +72,11 @@ export async function writePlaceholder(
 }
 
 /**
- * Checks the balancer's template, its addresses and HAProxy before any service is started. Writes
- * the first files that HAProxy needs for this.
- * @throws the errors of `assertStartable`. The message of a `BindError` begins with the setting
- * that contains the address
+ * Verifies that the load balancer can start, by checking its template, its listen addresses and
+ * HAProxy. Runs before any service is started, and writes the placeholder certificate files that
+ * HAProxy needs for the check.
+ * @throws any error of `assertStartable`. The message of a `BindError` begins with the name of the
+ *   setting that contains the address.
  */
 export async function checkBalancing(config: AgentConfig, deps: Omit<Deps, 'random'>): Promise<void> {
   const { balancer: settings, cluster } = config
@@ -85,12 +96,12 @@ function settingWithAddress(
   address: string,
   { frontends, stats, template }: CompleteBalancerSettings,
 ): string {
-  // Parameters can follow the address after a space.
+  // A `bind` value may have parameters after the address, separated by spaces.
   const contains = (binds: readonly string[] = []) => binds.some(bind => bind.split(' ')[0] === address)
   for (const [name, { bind, tls }] of Object.entries(frontends)) {
     if (contains(bind)) return `balancer.frontends.${name}.bind`
     if (contains(tls?.bind)) return `balancer.frontends.${name}.tls.bind`
   }
   if (stats !== false && formatAddress(stats) === address) return 'balancer.stats'
-  return `balancer.template (${template})` // the template can have addresses of its own
+  return `balancer.template (${template})` // no setting has the address, so it must come from the template
 }

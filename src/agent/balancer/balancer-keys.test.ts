@@ -22,7 +22,7 @@ writeFileSync(
 
 const TLS = { bind: ':444', certificates: '/a.pem' }
 
-/** Keys that only the agent itself uses; HAProxy is not told. */
+/** Settings that only the agent uses, so they don't affect HAProxy's configuration. */
 const OWN = [
   'address',
   'failover.interface',
@@ -49,7 +49,10 @@ const OWN = [
   'pools.<name>.scale.timeout',
 ]
 
-/** For each key of `balancer` a value that is not the default, and what else it takes. */
+/**
+ * For each `balancer` setting, a non-default value (`set`) and any other settings that this value
+ * requires (`beside`).
+ */
 const SAMPLES: Readonly<Record<string, { readonly set: unknown; readonly beside?: object }>> = {
   template: { set: 'named' },
   haproxy: { set: '/opt/haproxy' },
@@ -149,7 +152,8 @@ const BASE = {
 
 test("each setting of `balancer` changes HAProxy's configuration or command, or is refused", async () => {
   const schema = jsonSchema().properties?.['balancer'] as JsonSchema
-  const keys = leaves('', schema).filter(key => !key.startsWith('pools.<name>.from.')) // those are for providers
+  // Only providers use these settings.
+  const keys = leaves('', schema).filter(key => !key.startsWith('pools.<name>.from.'))
   expect([...OWN, ...Object.keys(SAMPLES)].sort()).toEqual(keys.sort())
   const ineffective: string[] = []
   for (const [key, { set, beside = {} }] of Object.entries(SAMPLES)) {
@@ -196,7 +200,10 @@ test('each setting that a template ignores is reported or refused, and none with
   expect(silent.sort()).toEqual(WITH_ANY_TEMPLATE.sort())
 })
 
-/** A template that reads no setting. @param lines further lines for its backend */
+/**
+ * Returns a template that doesn't read any settings.
+ * @param lines additional lines for the template's backend
+ */
 function fixedWith(lines: string): string {
   return `frontend site\n bind :80\nbackend web\n ${lines}\n{{#each addresses}}\n server {{host}} {{ip}} check\n{{/each}}\n`
 }
@@ -298,7 +305,10 @@ const MEMBER = {
   tags: { role: 'backend' },
 } as unknown as SerfMember
 
-/** Everything that HAProxy is given: its file with one plain member, and its command. */
+/**
+ * Returns HAProxy's command line and the configuration that is rendered for a cluster with one backend
+ * member. If the settings are refused, returns the reason instead.
+ */
 async function outcome(balancer: object): Promise<string> {
   try {
     const config = configWith(balancer)
@@ -316,7 +326,10 @@ async function outcome(balancer: object): Promise<string> {
   }
 }
 
-/** Returns the settings that are reported as unused with this template. @throws TemplateError */
+/**
+ * Returns the settings that are reported as unused with the template `source`.
+ * @throws TemplateError
+ */
 async function unusedIn(balancer: object, source: string): Promise<readonly string[]> {
   const config = configWith({ ...balancer, template })
   const settings = config.balancer as NonNullable<typeof config.balancer>
@@ -327,7 +340,7 @@ async function unusedIn(balancer: object, source: string): Promise<readonly stri
 }
 
 function configWith(balancer: object) {
-  const file = join(directory, 'muster.yaml') // JSON is YAML
+  const file = join(directory, 'muster.yaml') // Valid JSON is also valid YAML.
   writeFileSync(file, JSON.stringify({ cluster: { bind: '10.0.0.9:7946' }, balancer }))
   return loadConfig({ files: [{ kind: 'file', path: file }] })
 }

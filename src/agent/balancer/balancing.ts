@@ -77,7 +77,10 @@ interface BalancingDeps extends Omit<Deps, 'random'> {
 
 const ALERTS_MAX = 20
 
-/** Connects this node's balancer with its providers, its label routes and the operators' drains. */
+/**
+ * Connects this node's load balancer to the providers that discover servers, the routes from container
+ * labels, and the drains that operators request.
+ */
 export class Balancing implements BalancerForDrains {
   readonly balancer: Balancer
   readonly drains: BalancerDrains
@@ -85,7 +88,10 @@ export class Balancing implements BalancerForDrains {
   readonly counts: CountsExchange
   readonly countRequests: BalancerForDrains['countRequests']
   readonly longSessions: BalancerForDrains['longSessions']
-  /** @throws RuntimeSocketError */
+  /**
+   * Reads the statistics of each server from HAProxy.
+   * @throws RuntimeSocketError
+   */
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
   readonly #settingsChanges: Listeners
   readonly #deps: BalancingDeps
@@ -93,7 +99,10 @@ export class Balancing implements BalancerForDrains {
   readonly #routes: LabelRoutes<CompleteBalancerSettings>
   #applied: SettingsWithTemplate
   #invalidTagCount = 0
-  /** The members whose servers leave, unless the member is in the cluster. */
+  /**
+   * The names of members whose servers were expelled. Each is treated as having left, unless it is in
+   * the cluster again.
+   */
   #expelled: readonly string[] = []
 
   constructor(
@@ -119,19 +128,24 @@ export class Balancing implements BalancerForDrains {
     this.drains = new BalancerDrains(this, { ...deps, serf: deps.allowed })
   }
 
-  /** The last settings that were applied, without label routes. The template has the text that it had then. */
+  /**
+   * The settings that were applied last, without the routes from container labels. Includes the
+   * template's contents as they were at that time.
+   */
   get applied(): SettingsWithTemplate {
     return this.#applied
   }
 
   /**
-   * Passes the servers of all providers to the balancer.
-   * @param causes why the servers may have changed, for the receipt
+   * Passes the current servers of all providers to the load balancer.
+   * @param causes Why the servers may have changed. The causes are recorded in the receipt.
    */
   updateServers(causes: readonly PassCause[] = []): void {
     const { servers, cluster, lists } = this.#deps.providers.list()
     const members = new Map(cluster?.members)
-    // A server that no member announces can stay for ever, in case the cluster is split. An operator knows better.
+    // The server of an unknown member may normally stay in its pool indefinitely, because the member
+    // could be behind a network partition. If an operator has force-drained or expelled the server,
+    // treat its member as having left.
     const forced = this.drains.active().filter(({ pool, forced }) => forced && pool === undefined)
     for (const name of [...forced.map(({ server }) => server), ...this.#expelled])
       if (!members.has(name)) members.set(name, 'left')
@@ -153,7 +167,10 @@ export class Balancing implements BalancerForDrains {
     )
   }
 
-  /** Takes out the servers whose members are not in the cluster now, even if they are the last ones. */
+  /**
+   * Takes servers out of rotation if their members aren't currently in the cluster, even if that leaves
+   * a pool without servers.
+   */
   expelAbsentMembers(): void {
     const present = new Set(this.#deps.serf.members().map(({ name }) => name))
     const servers = this.balancer.status().pools.flatMap(pool => pool.servers)
@@ -161,7 +178,10 @@ export class Balancing implements BalancerForDrains {
     this.updateServers()
   }
 
-  /** Returns the alerts about open files, providers, label routes, and the servers that a user's template lists. */
+  /**
+   * Returns alerts about the open file limit, providers, label routes, and the servers listed in a
+   * user's template.
+   */
   alerts(): RaisedAlert[] {
     const all = [
       ...this.#tooFewFiles(),
@@ -179,8 +199,9 @@ export class Balancing implements BalancerForDrains {
   }
 
   /**
-   * Returns alerts for the hosts of a service with `scale` that its pool does not allow. Such a host may
-   * never start a replica, so no refused server would name it.
+   * Returns an alert for each host that could run a service with `scale`, but whose address the
+   * service's pool doesn't allow. Such a host may never start a replica, so the usual alert about a
+   * refused server would never mention it.
    */
   #refusedWithoutServer(): RaisedAlert[] {
     const { serf } = this.#deps
@@ -198,8 +219,8 @@ export class Balancing implements BalancerForDrains {
   }
 
   /**
-   * Returns alerts for the servers that are down and are listed only in a user's template. No member
-   * reports on these servers.
+   * Returns alerts for servers that are down and are only listed in a user's template, because no
+   * member reports the state of those servers.
    */
   #downInTemplate(): RaisedAlert[] {
     if (['slots', 'named'].includes(this.settings().template)) return []
@@ -216,22 +237,22 @@ export class Balancing implements BalancerForDrains {
   }
 
   /**
-   * Returns the status of each labeled container on all hosts: whether this balancer uses it as a
-   * server, and if not, why.
+   * Returns the status of every labeled container in the cluster: whether this load balancer uses it as
+   * a server, and if not, why.
    */
   labeledServers(): LabeledServerStatus[] {
     return this.#routes.labeledServers(this.balancer)
   }
 
-  /** The default pools that answer 404, because they have never been used. */
+  /** Returns the default pools that respond with 404 because they have never been used. */
   unusedPools(): readonly string[] {
     return this.#routes.active.unusedPools
   }
 
   /**
-   * Returns what a configuration would change, without the secrets in HAProxy's files. Writes the
-   * placeholder certificate.
-   * @throws the errors of `Balancer.plan`
+   * Returns what applying `next` would change, with any secrets in HAProxy's configuration masked. As a
+   * side effect, writes the placeholder certificate.
+   * @throws any error of `Balancer.plan`
    */
   async plan(next: SettingsWithTemplate): Promise<Preview> {
     await writePlaceholder(this.#config, next.settings, this.#deps.log)
@@ -241,7 +262,8 @@ export class Balancing implements BalancerForDrains {
       preview.refusal === undefined ? undefined : await this.#withoutRefusedRoutes(next, plan)
     if (reduced !== undefined) preview = await this.#preview(next, reduced.settings)
     const { before, after } = preview
-    // Hiding takes long with many pools, and a deploy reads only `refusal`.
+    // Mask the secrets lazily, because masking is slow with many pools and a deploy only reads
+    // `refusal`.
     return {
       ...preview,
       get before() {
@@ -254,11 +276,12 @@ export class Balancing implements BalancerForDrains {
   }
 
   /**
-   * Applies a configuration. Reads the template file again, unless `given` contains its text. If HAProxy
-   * refuses some label routes, applies the configuration without these routes.
-   * @param access the new section `providers`. If undefined, the section stays unchanged
-   * @returns undefined if nothing had to be done
-   * @throws the errors of `Balancer.apply`. Then the previous configuration stays active
+   * Applies new settings to the load balancer. The template file is read again unless `given` includes
+   * its contents. If HAProxy rejects some routes from container labels, the settings are applied
+   * without those routes.
+   * @param access The new `providers` section, or undefined to keep the current one.
+   * @returns the receipt, or undefined if nothing had to change.
+   * @throws any error of `Balancer.apply`, in which case the previous configuration stays active.
    */
   async apply(
     given: SettingsWithTemplate,
@@ -279,7 +302,8 @@ export class Balancing implements BalancerForDrains {
     this.#applied = next
     this.#settingsChanges.notify()
     const configured = providers.configure(this.settings(), access)
-    this.updateServers() // at once, so that no member enters a new pool that is closed to the cluster
+    // Don't wait for the providers, or a member could join a new pool that excludes cluster members.
+    this.updateServers()
     await configured
     this.updateServers()
     return receipt
@@ -315,11 +339,11 @@ export class Balancing implements BalancerForDrains {
   }
 
   /**
-   * Returns how many dynamic servers the pool needs: `min_servers` minus the static servers that are
-   * ready.
+   * Returns how many discovered servers the pool needs, which is `min_servers` minus the number of
+   * static servers that are ready.
    */
   minServers(pool: string): number {
-    const min = this.settings().pools[pool]?.min_servers ?? 1 // the default of the schema
+    const min = this.settings().pools[pool]?.min_servers ?? 1 // 1 is the schema's default
     const { pools } = this.balancer.status(pool)
     const staticServers = pools.find(({ name }) => name === pool)?.staticServers ?? []
     return Math.max(0, min - staticServers.filter(({ state }) => state === 'ready').length)
@@ -349,8 +373,8 @@ export class Balancing implements BalancerForDrains {
   }
 
   /**
-   * Returns the balancer's status, with operators' drains as the reasons of the drained servers. The
-   * number `refused` includes the invalid tags of members.
+   * Returns the load balancer's status. A server that an operator has drained shows the drain as its
+   * reason, and the `refused` count includes members' invalid tags.
    */
   status(onlyPool?: string): BalancerStatus {
     const status = this.balancer.status(onlyPool)
@@ -361,7 +385,8 @@ export class Balancing implements BalancerForDrains {
         ? pool.servers.map(server => this.#withDrainReason(pool.name, server))
         : pool.servers,
     }))
-    // A copy would compute `missingSettings`, which few callers need.
+    // Update `status` in place, because copying it would evaluate the `missingSettings` getter, which
+    // few callers need.
     return Object.assign(status, { pools, refused: status.refused + this.#invalidTagCount })
   }
 
@@ -372,14 +397,16 @@ export class Balancing implements BalancerForDrains {
   #withDrainReason(pool: string, server: ServerStatus): ServerStatus {
     const reason = this.drains.reasonFor({ pool, ...server })
     if (reason === undefined) return server
-    // A server in maintenance gets no traffic even when the drain ends. So give both reasons.
+    // Report both reasons, because a server in maintenance stays out of rotation even after the drain
+    // ends.
     return { ...server, reason: server.state === 'maint' ? { ...server.reason, also: reason } : reason }
   }
 }
 
 /**
- * Starts the balancer with the `initial` settings. Loads the module `haproxy` only now, because
- * nodes without a balancer do not need it. @throws the errors of `startBalancer`
+ * Starts the load balancer with the `initial` settings. The `haproxy` module is imported lazily,
+ * because nodes without a load balancer don't need it.
+ * @throws any error of `startBalancer`
  */
 export async function startBalancing(
   config: AgentConfig,
@@ -401,7 +428,7 @@ export async function startBalancing(
   const { settings } = routes.active
   await providers.configure(settings)
   const ip = serf.local().ip
-  let balancer: Balancer | undefined // undefined when HAProxy prints its first lines
+  let balancer: Balancer | undefined // still undefined when HAProxy prints its first lines
   const print = (line: string) => {
     if (!haproxy.isLuaNoise(line))
       deps.log.info({ service: 'haproxy' }, balancer?.addMemberNames(line) ?? line)

@@ -3,25 +3,25 @@ import type { HaproxyProcess } from '../../balancer/haproxy/index.ts'
 import { makeServiceSpec, type Supervisor } from '../../host/supervisor/index.ts'
 import { ACCESS_LOG } from '../../host/logs/index.ts'
 
-/** The size limit of the access log. It is enough for about half a million requests. */
+/** The maximum size of the access log, which is enough for about half a million requests. */
 const ACCESS_LOG_BYTES_MAX = 64 * 2 ** 20
 
 /**
- * The restart policy for HAProxy, in ms. `quarantine_after: 0` allows any number of restarts, because
- * no request is answered without HAProxy.
+ * The restart policy for HAProxy, with times in milliseconds. `quarantine_after: 0` allows unlimited
+ * restarts, because no request can be served without HAProxy.
  */
 const RESTART = { min: 20, max: 2_000, stable: 5_000, quarantine_after: 0 }
 
-/** Lets the supervisor run HAProxy like any other service. */
+/** Returns an adapter that runs HAProxy under the supervisor, like any other service. */
 export function haproxyProcessOf(supervisor: Supervisor): HaproxyProcess {
   return {
     start({ name, command, stopSignal, stopTimeoutMs }, pidToAdopt) {
       const haproxy = makeServiceSpec(name, command, {
         stdoutLog: { name: ACCESS_LOG, maxBytes: ACCESS_LOG_BYTES_MAX },
-        // HAProxy is no server in a pool, so nothing drains it.
+        // HAProxy isn't a server in a pool, so there is nothing to drain before it stops.
         stop: { signal: stopSignal, timeout: stopTimeoutMs, drain: 0, silent: 'proceed' },
         restart: RESTART,
-        keepWhenChanged: true, // a replacement would interrupt the traffic
+        keepWhenChanged: true, // replacing the process would interrupt traffic
         ...(pidToAdopt === undefined ? {} : { runningPid: pidToAdopt }),
       })
       return supervisor.setServices('balancer', [haproxy])

@@ -3,8 +3,8 @@ import type { Balancer, CountRequests } from '../../balancer/haproxy/index.ts'
 import { poolOf } from '../../balancer/pool/index.ts'
 
 /**
- * Asks HAProxy for the open requests of all servers.
- * @returns a function that gives the number for one server. Undefined if HAProxy does not answer
+ * Asks HAProxy how many requests are open on each server.
+ * @returns a function that looks up the count for one server, or undefined if HAProxy doesn't respond.
  */
 export async function readOpenRequests({
   balancer,
@@ -21,8 +21,8 @@ export async function readOpenRequests({
   })
   if (requests === undefined) return undefined
   return (pool, address) => {
-    // A template can name this pool's backends freely. So count the requests in all backends
-    // except those of other pools.
+    // A custom template can give this pool's backends any name, so count the requests in every backend
+    // that doesn't belong to another pool.
     const otherPools = pools.map(({ name }) => name).filter(name => name !== pool)
     const counts = [...(requests.get(address)?.servers ?? [])]
     const own = counts.filter(([server]) => !otherPools.includes(poolOf(server)))

@@ -1,4 +1,4 @@
-/** Tells the failover which hosts there are, and which of them each pool needs. */
+/** Provides the failover logic with the list of hosts, and with the hosts that each pool depends on. */
 import type { hostNamesOf } from '../../balancer/haproxy/index.ts'
 import type { ClusterHost, PoolHosts } from '../../balancer/vip/index.ts'
 import { networkTest, parseHostPort } from '../../base/tools/index.ts'
@@ -7,7 +7,10 @@ import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
 import type { Topology } from '../../replicas/applications/index.ts'
 import type { Balancing } from './balancing.ts'
 
-/** Returns the hosts of the releases first, because no member can invent those. */
+/**
+ * Lists the cluster's hosts. Hosts that are named in a release come first, because a member can't forge
+ * those entries.
+ */
 export function clusterHostsOf(serf: Serf, topologies: readonly Topology[]): ClusterHost[] {
   const members = serf.members().filter(({ status }) => status !== 'left')
   const { port } = serf.local()
@@ -27,6 +30,10 @@ export function clusterHostsOf(serf: Serf, topologies: readonly Topology[]): Clu
     .sort((a, b) => Number(released.has(b.ip)) - Number(released.has(a.ip)))
 }
 
+/**
+ * Returns, for each pool, its servers and the IP addresses of the hosts that run it or can start it on
+ * demand.
+ */
 export function poolHostsOf(
   balancing: Balancing,
   serf: Serf,
@@ -63,7 +70,10 @@ export function poolHostsOf(
   })
 }
 
-/** Returns the pools in which a request can start a member's first replica. */
+/**
+ * Returns the pools of the member's services that can scale to zero. In these pools, a request can
+ * start the first replica.
+ */
 export function sleepingPoolsOf(member: SerfMember): string[] {
   return [...localReplicasIn(member).values()].flatMap(({ min, pool = [] }) => (min === 0 ? pool : []))
 }

@@ -1,4 +1,7 @@
-/** Shares the stick tables with the other balancers, through the agents' port (docs/decisions/0032). */
+/**
+ * Shares HAProxy's stick tables with the other load balancers, through the agents' port
+ * (docs/decisions/0032).
+ */
 import type { Duplex } from 'node:stream'
 import { backoffMs, type Clock, type Log, messageOf, sleep } from '../../base/tools/index.ts'
 import type { BalancerStreams } from '../../cluster/peers/index.ts'
@@ -13,42 +16,42 @@ interface StickTablesDeps {
   readonly serf: Pick<Serf, 'members' | 'local' | 'onChange'>
   readonly balancer: Pick<Balancer, 'hasSharedTables' | 'onReceipt'>
   /**
-   * The streams to other balancers. Undefined if the keys are missing. Then no table is shared, and an
-   * alert is raised.
+   * Opens and accepts streams to other load balancers. Undefined if the required keys are missing, in
+   * which case no tables are shared and an alert is raised.
    */
   readonly streams: BalancerStreams | undefined
   readonly linksMax: number
-  /** Connects a stream to HAProxy's peer link with this number. */
+  /** Connects a stream to the HAProxy peer link that has the given number. */
   readonly link: (stream: Duplex, number: number) => TableLink
 }
 
-/** Another member with the role of a balancer. It may lack the balancer key. */
+/** Another member that has the load balancer role. It doesn't necessarily have the balancer key. */
 interface Partner {
   /**
-   * Since when this balancer may be missing table entries of the partner. Undefined while it is in
-   * sync.
+   * The time since which this load balancer may have been missing the partner's table entries, or
+   * undefined while the tables are in sync.
    */
   behindSinceMs: number | undefined
   /**
-   * The number of the partner's link. It never changes, because HAProxy remembers for each link what it
-   * has sent.
+   * The number of the partner's link. The number never changes, because HAProxy remembers which entries
+   * it has sent over each link.
    */
   number?: number
   link?: TableLink | undefined
   readonly gone: AbortController
 }
 
-/** The pause before the next attempt to link. It doubles while the attempts fail. */
+/** The delay before retrying a link. The delay doubles after each failed attempt. */
 const RETRY_BACKOFF = { minMs: 20, maxMs: 1_000 }
 /**
- * How long this balancer waits for a partner's table entries. Then it raises an alert and stops
- * waiting.
+ * How long this load balancer waits for a partner's table entries before it gives up and raises an
+ * alert.
  */
 const GRACE_PERIOD_MS = 10_000
 
 /**
- * Keeps a link to each other balancer while HAProxy has shared stick tables. In each pair of balancers,
- * the balancer whose name sorts first opens the link.
+ * Maintains a link to every other load balancer for as long as HAProxy has shared stick tables. In each
+ * pair of load balancers, the one whose name sorts first opens the link.
  */
 export class StickTables {
   readonly #deps: StickTablesDeps
@@ -58,7 +61,10 @@ export class StickTables {
     this.#deps = deps
   }
 
-  /** @returns a function that ends all links */
+  /**
+   * Starts opening and accepting links.
+   * @returns a function that closes all links.
+   */
   start(): () => void {
     const { serf, balancer, streams } = this.#deps
     const subscriptions = [
@@ -75,8 +81,8 @@ export class StickTables {
   }
 
   /**
-   * Returns the balancers whose table entries this balancer is still waiting for, for example after its
-   * start. It waits at most 10 s for each.
+   * Returns the load balancers whose table entries this one is still waiting for, for example just
+   * after it started. Each is listed for at most 10 seconds.
    */
   learningFrom(): string[] {
     return [...this.#partners]
@@ -97,7 +103,7 @@ export class StickTables {
   #update(): void {
     const { serf, balancer } = this.#deps
     if (!balancer.hasSharedTables()) return this.#setPartners([])
-    // A link stays while it works, whatever the cluster says about its member.
+    // Keep a link that still works, even if gossip no longer lists its member as a live load balancer.
     const linked = [...this.#partners].filter(([, { link }]) => link !== undefined)
     this.#setPartners([...otherBalancers(serf), ...linked.map(([name]) => name)])
   }
@@ -145,8 +151,8 @@ export class StickTables {
   }
 
   /**
-   * Runs a link over `stream`, and resolves when the link has ended.
-   * @returns true if HAProxy has learned the partner's entries over this link
+   * Runs a link over `stream`, and resolves when the link closes.
+   * @returns true if HAProxy received the partner's table entries over this link.
    */
   async #link(partner: Partner, stream: Duplex): Promise<boolean> {
     const number = partner.number ?? this.#freeNumber()

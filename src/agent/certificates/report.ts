@@ -1,4 +1,6 @@
-/** Describes the certificates of this balancer, for `muster status`, `why` and `doctor`. */
+/**
+ * Describes this load balancer's certificates for `muster status`, `muster why` and `muster doctor`.
+ */
 import { join } from 'node:path'
 import type { Certificates, CertificateStatus } from '../../balancer/acme/index.ts'
 import {
@@ -18,12 +20,12 @@ interface ReportDeps {
   readonly clock: Clock
   readonly serf: Serf
   /**
-   * True if this node can exchange certificates with other balancers. That needs a cluster key and a
-   * balancer key.
+   * True if this node can exchange certificates with other load balancers, which requires both a
+   * cluster key and a balancer key.
    */
   readonly canShare: boolean
   readonly stateDir: string
-  /** `certificates` and `balancing` are undefined if this node is not a balancer. */
+  /** Both `certificates` and `balancing` are undefined if this node isn't a load balancer. */
   readonly certificates: Certificates | undefined
   readonly balancing: { readonly balancer: Balancer } | undefined
 }
@@ -31,12 +33,15 @@ interface ReportDeps {
 const SAME_ALERTS_MAX = 5
 const WARN_BEFORE_MS = 14 * 86_400_000
 /**
- * The smallest difference between two balancers' clocks that is reported. A smaller difference does not
- * matter for certificates, and it may be caused only by a slow response.
+ * The smallest clock difference between two load balancers that is reported. A smaller difference
+ * doesn't affect certificates, and could simply be the result of a slow response.
  */
 const CLOCK_DIFFERENCE_MS_MIN = 5 * 60_000
 
-/** Describes the certificates that Muster orders, then the user's own files that HAProxy has loaded. */
+/**
+ * Returns a status message for each certificate: first those that Muster orders, then the user's own
+ * certificate files that HAProxy has loaded.
+ */
 export function certificateMessages({
   certificates,
   balancing,
@@ -45,7 +50,8 @@ export function certificateMessages({
 }: ReportDeps): CertificateMessage[] {
   const aheadMs = clockAheadMs({ certificates, serf })
   const [node, nowMs] = [serf.local().name, clock.wallMs() - aheadMs]
-  // An order that only the wrong clock has caused fails for that reason, whatever its error says.
+  // If this host's clock is ahead, it may have tried to renew a certificate that isn't due yet. Hide
+  // that order's error, because the real problem is the clock.
   const managed = (certificates?.status() ?? []).map(status =>
     aheadMs > 0 && nowMs < (status.certificate?.renewAtMs ?? 0)
       ? { ...status, problem: undefined }
@@ -81,7 +87,10 @@ export function certificateAlerts(deps: ReportDeps): CertificateAlert[] {
   return [...alerts, ...alertsAboutOthers(deps)]
 }
 
-/** Makes one alert of many names with the same fault and cause. `muster why NAME` still explains each. */
+/**
+ * Merges the faults of many domains into one alert if they have the same code and cause.
+ * `muster why NAME` still explains each domain separately.
+ */
 function foldFaults(faults: readonly CertificateFault[]): CertificateFault[] {
   const groups = groupBy(faults, ({ code, also, isNew }) => `${code} ${also?.code ?? isNew}`)
   return [...groups.values()].flatMap(group =>
@@ -92,8 +101,8 @@ function foldFaults(faults: readonly CertificateFault[]): CertificateFault[] {
 }
 
 /**
- * Returns two kinds of alerts about other balancers: their clock differs from this balancer's clock, or
- * their agent does not answer and one of their certificates has expired.
+ * Returns an alert for each other load balancer whose clock differs from this one's, or whose agent
+ * doesn't respond and which has an expired certificate.
  */
 function alertsAboutOthers(deps: ReportDeps): CertificateAlert[] {
   const node = deps.serf.local().name
@@ -108,7 +117,8 @@ function alertsAboutOthers(deps: ReportDeps): CertificateAlert[] {
       }
       if (Math.abs(aheadMs) < CLOCK_DIFFERENCE_MS_MIN) return []
       const [ahead, behind] = aheadMs > 0 ? [node, balancer] : [balancer, node]
-      // A response takes a moment. Without rounding, 365 days would be 364 on one of the two.
+      // Round to whole minutes to hide the network latency. Otherwise, one load balancer could report
+      // 365 days and the other 364.
       const differenceMs = Math.round(Math.abs(aheadMs) / 60_000) * 60_000
       return [{ code: 'clock-differs', ahead, behind, differenceMs }]
     },
@@ -116,8 +126,8 @@ function alertsAboutOthers(deps: ReportDeps): CertificateAlert[] {
 }
 
 /**
- * Returns how far this balancer's clock is ahead of all other balancers that answer. The smallest
- * difference counts. Returns 0 if it is less than `CLOCK_DIFFERENCE_MS_MIN`.
+ * Returns how far this host's clock is ahead of all other responding load balancers, which is the
+ * smallest of the differences. Returns 0 if that is less than `CLOCK_DIFFERENCE_MS_MIN`.
  */
 function clockAheadMs(deps: Pick<ReportDeps, 'certificates' | 'serf'>): number {
   const answering = otherBalancersKnown(deps).filter(([, { isSilent }]) => !isSilent)
@@ -126,8 +136,8 @@ function clockAheadMs(deps: Pick<ReportDeps, 'certificates' | 'serf'>): number {
 }
 
 /**
- * Returns the last known state of the other balancers that are alive or have failed. A balancer that
- * has left the cluster is omitted, because it has stopped its HAProxy.
+ * Returns the last known state of the other load balancers that are alive or have failed. A load
+ * balancer that left the cluster is omitted, because it has stopped its HAProxy.
  */
 function otherBalancersKnown({ certificates, serf }: Pick<ReportDeps, 'certificates' | 'serf'>) {
   const mayServe = (balancer: string) =>
@@ -146,8 +156,9 @@ function managedMessage(status: CertificateStatus, nowMs: number): CertificateMe
 }
 
 /**
- * Returns an alert code if a certificate has expired or expires soon. Soon means within two weeks, or
- * within the last sixth of its lifetime if that is shorter.
+ * Returns an alert code if a certificate has expired or will expire soon, and undefined otherwise.
+ * "Soon" means within two weeks, or within the last sixth of the certificate's lifetime if that is
+ * shorter.
  */
 function endCode({ startsAtMs, endsAtMs }: { startsAtMs: number; endsAtMs: number }, nowMs: number) {
   if (nowMs >= endsAtMs) return 'certificate-expired'

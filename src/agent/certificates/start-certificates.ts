@@ -1,4 +1,4 @@
-/** Connects the module `acme` with the cluster. */
+/** Connects the `acme` module to the cluster. */
 import { CertificateFiles, Certificates, type HaproxyTexts } from '../../balancer/acme/index.ts'
 import { componentLog, type Deps, runHook, type Scope } from '../../base/tools/index.ts'
 import type { Balancer, BalancerSettings } from '../../balancer/haproxy/index.ts'
@@ -18,21 +18,21 @@ interface CertificatesDeps extends Deps {
 
 const RESPONSE_MS_MAX = 5_000
 /**
- * The time limit for an ACME hook. It is long, because a DNS hook waits until all name servers have its
- * record.
+ * The time limit for an ACME hook. The limit is generous, because a DNS hook waits until its record has
+ * reached all name servers.
  */
 const HOOK_MS_MAX = 600_000
 
-/** Returns the host names for which Muster gets certificates. */
+/** Returns the domains for which Muster obtains certificates. */
 export function acmeHosts({ frontends }: Pick<BalancerSettings, 'frontends'>): string[] {
   return [...new Set(Object.values(frontends).flatMap(({ tls }) => tls?.hosts ?? []))]
 }
 
 /**
- * Creates the certificate files that HAProxy needs to start. A new balancer first joins the cluster, and
- * copies the certificates from the other balancers. No certificate is ordered before
- * `Certificates.run`.
- * @throws the system's error if a file cannot be read
+ * Creates the certificate files that HAProxy needs in order to start. A new load balancer first joins
+ * the cluster and copies the certificates from the other load balancers. No certificate is ordered
+ * until `Certificates.run` is called.
+ * @throws the file system's error if a file can't be read.
  */
 export async function startCertificates(
   config: AgentConfig,
@@ -84,7 +84,7 @@ export async function startCertificates(
   return certificates
 }
 
-/** Orders and renews certificates in the background, and gives them to HAProxy. */
+/** Orders and renews certificates in the background, and loads them into HAProxy. */
 export function keepCertificates(
   certificates: Certificates,
   { balancer, supervisor }: { readonly balancer: Balancer; readonly supervisor: Supervisor },
@@ -97,7 +97,8 @@ export function keepCertificates(
     if (!(await balancer.setCertificates(texts, author)))
       throw new Error('they cannot be written to disk')
   }
-  // A new HAProxy reads the files, which may be gone or old.
+  // Check the certificates whenever HAProxy restarts, because it loads them from files that may be
+  // missing or out of date.
   scope.defer(supervisor.onChange(({ owner }) => owner === 'balancer' && certificates.wake()))
   scope.run(signal => certificates.run(updateHaproxy, signal))
 }

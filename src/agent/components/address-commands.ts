@@ -3,8 +3,8 @@ import type { SharedAddresses } from '../../balancer/vip/index.ts'
 import type { NodeContext } from './context.ts'
 
 /**
- * Lets operators see and move the shared addresses, from any host.
- * @param addresses undefined if this node is not a balancer
+ * Adds the API that lets operators list and move virtual IPs from any host.
+ * @param addresses Undefined if this node isn't a load balancer.
  */
 export function manageAddresses(node: NodeContext, addresses: SharedAddresses | undefined): void {
   node.components.add({

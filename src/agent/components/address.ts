@@ -22,8 +22,8 @@ import { portsOf } from './applications.ts'
 import type { NodeContext } from './context.ts'
 
 /**
- * The time limit for another balancer's address report, which usually takes under 250 ms. After a
- * timeout, the request is retried on a new connection.
+ * The time limit for fetching another load balancer's report on its virtual IPs, which usually takes
+ * less than 250 ms. After a timeout, the request is retried on a new connection.
  */
 const REPORT_MS_MAX = 1_500
 
@@ -33,9 +33,9 @@ interface Claim {
 }
 
 /**
- * An active balancer sends this gossip query to the balancers that it cannot reach directly. The query
- * tells them which shared addresses the sender has. They send no response, because it would need the
- * broken direct connection.
+ * The gossip query with which an active load balancer announces its virtual IPs to the load balancers
+ * that it can't reach directly. The recipients don't respond, because a response would need the direct
+ * connection that is broken.
  */
 const CLAIM_CALL: Call<Claim, never> = {
   name: 'address-claim',
@@ -45,8 +45,8 @@ const CLAIM_CALL: Call<Claim, never> = {
 }
 
 /**
- * Lets this balancer share the addresses of `balancer.address` with the other balancers.
- * @returns undefined if this node is not a balancer
+ * Starts sharing the virtual IPs in `balancer.address` with the other load balancers.
+ * @returns undefined if this node isn't a load balancer.
  */
 export async function shareAddresses(
   node: NodeContext,
@@ -160,7 +160,8 @@ function healthOf(
     .services()
     .some(({ owner, state }) => owner === 'balancer' && state === 'ready')
   const others = serf.members().filter(({ name, status }) => name !== node && status !== 'left')
-  // Only with a hook, probes show at once whether those hosts are in reach.
+  // Pools that can scale to zero only count as live if there is a failover hook, because only then do
+  // probes show immediately whether their hosts are reachable.
   const asleep =
     balancing.settings().failover.hook === null
       ? []
@@ -174,14 +175,17 @@ function healthOf(
       pool =>
         pool.servers.some(isLive) || pool.staticServers.some(isLive) || asleep.includes(pool.name),
     ).length,
-    // In a cluster of two, the other member is no better off.
+    // In a cluster of two, this node never counts as isolated after joining, because the other member
+    // would be just as isolated.
     isAlone: isJoining || (others.length > 1 && others.every(({ status }) => status === 'failed')),
   }
 }
 
 /**
- * Ends keep-alive connections by reloading HAProxy. The old worker closes each connection after its
- * next response. This method needs no special line in a template.
+ * Closes keep-alive connections by reloading HAProxy, which makes the old worker close each connection
+ * after its next response. This approach also works with custom templates, because it needs no special
+ * configuration.
+ * @returns false if HAProxy couldn't be reloaded.
  */
 async function endKeepAlive({ balancer }: Balancing, { log }: NodeContext): Promise<boolean> {
   try {
@@ -199,8 +203,8 @@ async function endKeepAlive({ balancer }: Balancing, { log }: NodeContext): Prom
 }
 
 /**
- * Logs each move of a shared address, and each problem when it begins. The event log records the moves
- * and two of the problems: an address has two active balancers, or it has none.
+ * Logs every move of a virtual IP, and every problem when it first appears. The event log also records
+ * the moves, and any virtual IP that has either two active load balancers or none.
  */
 function logChanges(sharing: Sharing, { log: agentLog, eventLog, scope }: NodeContext): void {
   const log = componentLog(agentLog, 'address')
@@ -228,8 +232,9 @@ function logChanges(sharing: Sharing, { log: agentLog, eventLog, scope }: NodeCo
 }
 
 /**
- * Returns a key that identifies a problem, so that it is logged only once. The key changes when a
- * conflict of two active balancers ends (`agoMs` > 0), but not while `agoMs` grows.
+ * Returns a key that identifies a problem, so that the problem is logged only once. The key changes
+ * when a conflict between two active load balancers is resolved (`agoMs` > 0), but stays the same as
+ * `agoMs` grows.
  */
 function keyOf(problem: AddressProblem): string {
   return JSON.stringify('agoMs' in problem ? { ...problem, agoMs: Math.sign(problem.agoMs) } : problem)

@@ -25,13 +25,19 @@ import type { Balancing } from '../balancer/balancing.ts'
 import { memoryBytesOf } from '../drivers/usage.ts'
 import type { NewNode } from './gossip.ts'
 
-/** Reads which releases this host has. They stay as they are until `followReleases`. */
+/**
+ * Loads the releases that are installed on this host. The active releases don't change until
+ * `followReleases` is called.
+ */
 export function openApplications(node: NewNode): Applications {
   const { state_dir: stateDir, run_dir: runDir, releaseSets } = node.config
   return new Applications({ ...node, stateDir, runDir, releaseSets })
 }
 
-/** Lets root offer releases, and lets the job of a deploy try them. */
+/**
+ * Starts activating releases, and adds the API with which root offers a release and a deploy job tries
+ * it out.
+ */
 export function followReleases(
   node: NewNode,
   applications: Applications,
@@ -147,6 +153,10 @@ export function followReleases(
   })
 }
 
+/**
+ * Returns the HTTP and HTTPS ports of the first frontend that listens for HTTP. A port is undefined if
+ * there is none.
+ */
 export function portsOf(balancing: Balancing) {
   const frontends = Object.values(balancing.settings().frontends)
   const frontend = frontends.find(({ bind, mode }) => bind.length > 0 && mode !== 'tcp')
@@ -155,7 +165,7 @@ export function portsOf(balancing: Balancing) {
   return { httpPort: portOf(frontend?.bind), httpsPort: portOf(frontend?.tls?.bind) }
 }
 
-/** Returns the handlers by which the job of a deploy judges a release on this balancer. */
+/** Returns the API handlers that a deploy job uses to evaluate a new release on this load balancer. */
 function judgingHandlers({ serf, supervisor }: NewNode, balancing: Balancing): Partial<Handlers> {
   const { balancer } = balancing
   const accessLog = new AccessLogReader(supervisor, balancer)
@@ -186,7 +196,8 @@ function judgingHandlers({ serf, supervisor }: NewNode, balancing: Balancing): P
       const first = new URL(`${isHttps ? 'https' : 'http'}://${host ?? ownHost}${path}`)
       let hasWay = true
       const send = async (url: URL, cookie: string) => {
-        // A URL would normalise the path of a user's request, which is repeated as it was.
+        // Use the original path for the first request, because `URL` normalizes paths and a client's
+        // request must be replayed exactly.
         const target = url === first ? path : url.pathname + url.search
         const request = { host: url.host, path: target, isHttps: url.protocol === 'https:', cookie }
         const response = await balancer.sendOwnRequest({ ...server, ...request })
@@ -203,7 +214,10 @@ function judgingHandlers({ serf, supervisor }: NewNode, balancing: Balancing): P
   }
 }
 
-/** Drops the requests of earlier servers at the same address. The errors of a failed deploy would excuse the next one. */
+/**
+ * Drops the requests that were handled by earlier servers at the same address. Otherwise, errors left
+ * over from a failed deploy would make the next release's errors look normal.
+ */
 function sinceStartOfServers(
   requests: readonly AccessRecord[],
   { metrics }: Balancing,
@@ -224,7 +238,8 @@ async function contextOf(
   const { application, user, cwd, writableLayer, image, volumes, networks } = spec
   const entrypoint = spec.entrypoint === undefined ? undefined : wordsOf(spec.entrypoint)
   const dockerSocket = config.docker.socket
-  // `muster run` must not write to a lost volume either.
+  // Open each volume first, so that `muster run`, like the service itself, can't write to a volume
+  // whose data was lost.
   const { mounts, volumes: own } = volumeUserOf(spec, dockerSocket)
   for (const { volume } of mounts) await own?.open(volume)
   const env = variablesOf(spec)

@@ -2,7 +2,7 @@ import type { Applications } from '../../replicas/applications/index.ts'
 import { Backups } from '../../replicas/backups/index.ts'
 import type { NewNode } from './gossip.ts'
 
-/** Backs this host's volumes up, and pulls the snapshots of other hosts. */
+/** Starts backing up this host's volumes and pulling the snapshots of other hosts. */
 export function keepBackups(node: NewNode, applications: Applications): Backups {
   const { config, scope, components } = node
   const backups = new Backups(

@@ -11,19 +11,25 @@ import { keepCertificates, startCertificates } from '../certificates/start-certi
 import type { Dashboard } from '../dashboard.ts'
 import type { HostContext, NodeContext } from './context.ts'
 
-/** The parts of a balancer. On other nodes, `balancing` and `certificates` are undefined. */
+/**
+ * The components of a load balancer. If this node isn't a load balancer, `balancing` and `certificates`
+ * are undefined.
+ */
 export interface BalancerParts {
   readonly balancing: Balancing | undefined
   readonly certificates: Certificates | undefined
   readonly certificateMessages: () => readonly CertificateMessage[]
 }
 
-/** Throws if the balancer cannot start. This check runs before any service is started. */
+/** Throws if the load balancer can't start. This check runs before any service is started. */
 export function checkBalancer({ config, clock, log }: HostContext): Promise<void> {
   return checkBalancing(config, { clock, log: componentLog(log, 'balancer') })
 }
 
-/** Starts or adopts HAProxy, with its certificates, if this node is a balancer. */
+/**
+ * Starts HAProxy, or adopts a running one, and sets up its certificates. HAProxy is only started if
+ * this node is a load balancer.
+ */
 export async function startBalancer(
   node: NodeContext,
   parts: {
@@ -70,8 +76,8 @@ export async function startBalancer(
 }
 
 /**
- * Shares the stick tables with the other balancers.
- * @returns undefined if this node is not a balancer
+ * Starts sharing the stick tables with the other load balancers.
+ * @returns undefined if this node isn't a load balancer.
  */
 export async function shareStickTables(
   { config, clock, log, serf, peers, scope, components }: NodeContext,
@@ -94,7 +100,7 @@ export async function shareStickTables(
   return tables
 }
 
-/** Orders and renews the balancer's certificates in the background. */
+/** Orders and renews the load balancer's certificates in the background. */
 export function renewCertificates(
   { supervisor, scope }: NodeContext,
   { certificates, balancing }: BalancerParts,

@@ -9,9 +9,9 @@ import type { Shipping } from './shipping.ts'
 import { startWatching } from '../apply/watching.ts'
 
 /**
- * Lets operators plan and apply a configuration.
- * @param loaded the configuration as it was read from the files. A copy is saved, which a later agent
- *   uses if the files are broken
+ * Adds the API that lets operators plan and apply configuration changes.
+ * @param loaded The configuration as it was read from the files. A copy is saved, which a later agent
+ *   falls back to if the files are invalid.
  */
 export async function manageConfiguration(
   node: NewNode,

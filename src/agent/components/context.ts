@@ -18,27 +18,35 @@ import type { AllowedMembers } from '../../replicas/scheduler/index.ts'
 export interface AgentDeps extends Deps {
   readonly log: AgentLog & OwnLog
   readonly pid: number
-  /** Reads files, environment and flags again. @throws ConfigError */
+  /**
+   * Reads the configuration again from the files, environment variables and command-line flags.
+   * @throws ConfigError
+   */
   readonly readConfig: (releaseSets: ReleaseSets) => AgentConfig
-  /** Changes the releases of a configuration, and nothing else. @throws ConfigError */
+  /**
+   * Returns a copy of `config` in which only the applications' releases are replaced.
+   * @throws ConfigError
+   */
   readonly withReleaseSets: (config: AgentConfig, releaseSets: ReleaseSets) => AgentConfig
   readonly startupAbort: StartupAbort
-  /** Is called with each line that the main service prints. */
+  /** Called with each line that the main service prints. */
   readonly printOutput: (line: string) => void
 }
 
 /** The context for the components that start before gossip. */
 export interface HostContext extends AgentDeps {
-  /** The configuration at the start. */
+  /** The configuration with which the agent started. */
   readonly config: AgentConfig
-  /** Owns everything that is started, and releases it in reverse order. */
+  /** Owns every resource that the agent starts, and releases them in reverse order. */
   readonly scope: Scope
-  /** Aborts the start. */
+  /** Aborts if the agent's startup is canceled. */
   readonly signal: AbortSignal
   readonly components: Components
 }
 
-/** The context for the components that start after gossip, when this host is a node of the cluster. */
+/**
+ * The context for the components that start after gossip, once this host is a member of the cluster.
+ */
 export interface NodeContext extends HostContext {
   /** The name of this node. */
   readonly node: string
@@ -49,8 +57,11 @@ export interface NodeContext extends HostContext {
   readonly peers: Peers
   readonly records: MemberRecords
   readonly state: SharedState
-  /** The members as they count for replicas and deploys. Parts that count replicas use it instead of `serf`. */
+  /**
+   * The cluster's members, filtered for the purposes of replicas and deploys. Components that count
+   * replicas use this instead of `serf`.
+   */
   readonly allowed: AllowedMembers
-  /** The current cluster keys. Undefined without encryption. */
+  /** The current cluster keys, or undefined if gossip isn't encrypted. */
   readonly keyring: Keyring | undefined
 }

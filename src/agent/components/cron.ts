@@ -2,7 +2,10 @@ import type { Applications } from '../../replicas/applications/index.ts'
 import { Cron } from '../../replicas/cron/index.ts'
 import type { NewNode } from './gossip.ts'
 
-/** Runs the services with `schedule` at their times, and when an operator asks. */
+/**
+ * Starts running the services that have a `schedule`, both at their scheduled times and on an
+ * operator's request.
+ */
 export async function runSchedules(node: NewNode, applications: Applications): Promise<Cron> {
   const { config, scope, components } = node
   const schedules = await Cron.start({ ...node, applications, stateDir: config.state_dir }, scope)

@@ -46,7 +46,10 @@ interface DiagnosedParts extends BalancerParts {
   readonly shipping: Shipping
 }
 
-/** Answers `status`, `why` and `history`. A balancer also keeps the report for the dashboard. */
+/**
+ * Adds the API behind `muster status`, `muster why` and `muster history`. On a load balancer, also
+ * starts maintaining the dashboard's report.
+ */
 export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts): Promise<void> {
   const { eventLog, components } = node
   const others = new OtherAgents(node)
@@ -91,7 +94,10 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
   })
 }
 
-/** Most hosts have no `notify`, so the code is loaded only when the setting is there. */
+/**
+ * Runs the `notify` command on a host that isn't a load balancer. The code is only loaded once `notify`
+ * is set, because most hosts don't use it.
+ */
 function notifyWithoutBalancer(node: NodeContext, sources: Sources, config: () => AgentConfig): void {
   const command = () => config().notify
   node.scope.run(async signal => {
@@ -128,7 +134,7 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts) {
     services: () => supervisor.services(),
     raised: () => components.alerts(),
     certificates: parts.certificateMessages,
-    // After a shutdown of gossip, no balancer can be asked.
+    // The load balancers can't be asked for their drains once gossip has shut down.
     drains: async () => (serf.state() === 'shutdown' ? [] : (await drains.list()).drains),
     slowChecks: () => checkQueries(serf),
     fileProblem: () => configuring.fileProblem(),
@@ -196,7 +202,8 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
         ),
     },
     alerts: () => reporter.raised(),
-    // The dashboard's streams end before HAProxy, which would wait for those that pass through it.
+    // Close the dashboard's streams before HAProxy stops, because HAProxy would wait for the streams
+    // that pass through it.
     stop: how => reporter.end(how),
   })
   await reporter.start(scope)

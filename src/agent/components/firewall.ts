@@ -5,7 +5,10 @@ import { buildUserOf, userOf } from '../../replicas/applications/schema.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { HostContext, NodeContext } from './context.ts'
 
-/** Opens the firewall before the first service starts. It knows the members of the previous agent. */
+/**
+ * Sets up the firewall before the first service starts. The firewall initially allows the members that
+ * the previous agent knew.
+ */
 export function prepareFirewall(host: HostContext): Promise<Firewall> {
   const { state_dir, run_dir, cluster, api, firewall } = host.config
   const config = {
@@ -17,7 +20,10 @@ export function prepareFirewall(host: HostContext): Promise<Firewall> {
   return Firewall.open(config, firewall, { ...host, log: componentLog(host.log, 'agent') })
 }
 
-/** Lets the firewall follow the cluster and the configuration. A stop deletes its table; a handover does not. */
+/**
+ * Keeps the firewall up to date with the cluster's members and the configuration. Stopping the agent
+ * deletes the nftables table, whereas a handover leaves it in place.
+ */
 export function updateFirewall(node: NodeContext, firewall: Firewall, configuring: Configuring): void {
   const { serf, supervisor, components } = node
   const { sources } = firewall
@@ -32,11 +38,13 @@ export function updateFirewall(node: NodeContext, firewall: Firewall, configurin
   sources.readyPorts = () =>
     supervisor.services().flatMap(({ state, spec }) => (state === 'ready' ? (spec.port ?? []) : []))
   const update = () => void firewall.update()
-  // This scope ends before the supervisor, which lists no services after its end.
+  // Use a separate scope, so that updates stop before the supervisor does. A stopped supervisor would
+  // report that there are no services.
   const updates = node.scope.use(new Scope())
   updates.run(signal => firewall.watch(signal))
   let membersJson = ''
-  // Most changes are those of tags, which the table does not have.
+  // Only update the firewall if a member's name, IP address or status changed. Most gossip changes only
+  // affect tags, which the firewall doesn't use.
   const followMembers = () => {
     const before = membersJson
     membersJson = JSON.stringify(serf.members().map(({ name, ip, status }) => [name, ip, status]))

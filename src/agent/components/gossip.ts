@@ -31,16 +31,16 @@ import { announceFirstDeploys } from '../../replicas/applications/index.ts'
 import { AllowedMembers, announceFirstReplicas } from '../../replicas/scheduler/index.ts'
 import { ALL_ROUTES } from '../routes.ts'
 
-/** A node that has just begun to gossip. */
+/** The context of a node that has just started to gossip. */
 export interface NewNode extends NodeContext {
   readonly tags: NodeTags
-  /** The tags with which the node has started to gossip. */
+  /** The tags that the node had when gossip started. */
   readonly firstTags: Readonly<Record<string, string>>
-  /** Returns the events since the start of gossip, and stops collecting them. */
+  /** Returns the events that were received since gossip started, and stops collecting them. */
   readonly earlyEvents: () => SerfEvent[]
 }
 
-/** Makes this node's tags from the configuration and from the services that are ready. */
+/** Builds this node's tags from the configuration and the services that are ready. */
 export function createTags({ config, clock, log }: HostContext, supervisor: Supervisor): NodeTags {
   const { tags_file } = config.cluster
   const tags = new NodeTags(config.node.tags, config.services, {
@@ -56,7 +56,10 @@ export function createTags({ config, clock, log }: HostContext, supervisor: Supe
   return tags
 }
 
-/** Tells the other hosts while this one is stopping, starting or overloaded, so that their alerts can say so. */
+/**
+ * Announces to the cluster when this host is stopping, starting or overloaded, so that the other hosts
+ * can mention it in their alerts.
+ */
 export function announceConditions(
   { config, clock, scope }: HostContext,
   supervisor: Supervisor,
@@ -69,7 +72,7 @@ export function announceConditions(
 }
 
 /**
- * Starts gossip, which makes this host a node. `joinCluster` later connects the node to the other members.
+ * Starts gossip on this host. The node doesn't contact the other members until `joinCluster` is called.
  */
 export async function startGossip(
   host: HostContext,
@@ -123,7 +126,7 @@ export async function startGossip(
   return { ...newNode, state, allowed: new AllowedMembers({ serf, state }) }
 }
 
-/** Gossips each change of this node's services. */
+/** Announces every change to this node's services through gossip. */
 export function announceServices({ tags, firstTags, serf, supervisor, scope }: NewNode): void {
   tags.follow(serf, firstTags)
   scope.defer(supervisor.onChange(() => tags.announce()))
@@ -142,7 +145,10 @@ export async function listenForRpc(node: NewNode, agent: Agent): Promise<void> {
   await startRpc(config, { ...node, agent }, scope, signal)
 }
 
-/** Joins the cluster in the background. If the host's address changes, restarts the agent to join again. */
+/**
+ * Joins the cluster in the background. If the host's IP address changes later, the agent restarts so
+ * that it can rejoin.
+ */
 export function joinCluster(node: NodeContext, agent: Agent, balancing: Balancing | undefined): void {
   const { config, serf, scope, components } = node
   startJoining(

@@ -12,8 +12,8 @@ import type { Shipping } from './shipping.ts'
 import { ALL_ROUTES } from '../routes.ts'
 
 /**
- * Logs the configuration's warnings, and checks that the tags fit. Then claims the agent's directories,
- * so that no other agent uses them.
+ * Logs the configuration's warnings and checks that the tags fit within the size limit. Then claims the
+ * run and state directories, so that no other agent can use them.
  */
 export async function claimHost(host: HostContext): Promise<void> {
   const { config, clock, log, scope, signal } = host
@@ -26,7 +26,8 @@ export async function claimHost(host: HostContext): Promise<void> {
 }
 
 /**
- * Opens the event log. When the agent ends, a last record says whether it has stopped or handed over.
+ * Opens the event log. When the agent shuts down, it appends a final record that says whether it
+ * stopped or handed over.
  */
 export async function startEventLog(host: HostContext): Promise<EventLogWriter> {
   const writer = await startEventLogWriter(host.config, host, host.scope)
@@ -35,8 +36,8 @@ export async function startEventLog(host: HostContext): Promise<EventLogWriter> 
 }
 
 /**
- * Opens the API's socket and addresses. Until `Components.openApi` is called, the API answers that the
- * agent is starting.
+ * Starts listening on the API's socket and network addresses. Until `Components.openApi` is called, the
+ * API responds that the agent is still starting.
  */
 export async function listenForApiAndDashboard(
   host: HostContext,

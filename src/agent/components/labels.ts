@@ -17,8 +17,8 @@ import type { HostContext, NodeContext } from './context.ts'
 import type { NewNode } from './gossip.ts'
 
 /**
- * Finds the containers with labels. This runs before gossip starts, so the node's first tags already
- * list them.
+ * Starts watching for labeled containers, if `docker.discover` is set. This runs before gossip starts,
+ * so that the node's first tags already list the containers.
  */
 export async function findContainers(
   host: HostContext,
@@ -31,8 +31,8 @@ export async function findContainers(
 }
 
 /**
- * Creates the provider for containers with labels. On a balancer, it starts with the routes that the
- * previous agent has saved.
+ * Creates the provider that discovers servers from container labels. On a load balancer, the provider
+ * starts with the routes that the previous agent saved.
  */
 export async function createDockerProvider(
   node: NodeContext,
@@ -46,7 +46,7 @@ export async function createDockerProvider(
   return new DockerProvider(node.node, containers, routes, others)
 }
 
-/** Tells the balancers of other hosts about this host's containers. */
+/** Announces this host's labeled containers to the load balancers on other hosts. */
 export function announceContainers(node: NewNode, containers: ContainerWatcher | undefined): void {
   const { tags, records, serf, keyring, scope, components } = node
   components.add({
@@ -59,7 +59,8 @@ export function announceContainers(node: NewNode, containers: ContainerWatcher |
   records.attach(LABELS_ATTACHMENT, () => containers.forOtherHosts())
   const announce = () => {
     const told = containers.forOtherHosts()
-    // Without a cluster key, other balancers cannot ask. The version then only tells them that they miss something.
+    // Without a cluster key, other load balancers can't fetch the attachment. Its version is then only
+    // announced if there are routes, so that the load balancers know that they are missing some.
     const hasNews =
       (keyring === undefined ? told?.document.routes : told?.document.containers)?.length !== 0
     const attachments = new Map(hasNews ? [[LABELS_ATTACHMENT, told?.version ?? '?']] : [])
@@ -70,8 +71,8 @@ export function announceContainers(node: NewNode, containers: ContainerWatcher |
 }
 
 /**
- * Reconfigures this node's balancer whenever the routes in container labels change. Does nothing on
- * other nodes.
+ * Reconfigures the load balancer whenever the routes in container labels change. Does nothing if this
+ * node isn't a load balancer.
  */
 export function followLabelRoutes(
   node: NodeContext,

@@ -9,7 +9,7 @@ import type { NodeContext } from './context.ts'
 const HANDOVER_ENDS_CONTAINER =
   'nothing was done: this agent is the main process of a container, which would exit with it. Restart the container instead'
 
-/** Creates the `Agent` object. Signals and commands use it to end this agent. */
+/** Creates the `Agent` object, through which signal handlers and commands shut the agent down. */
 export function createAgent(
   node: NodeContext,
   parts: { services: HostServices; configuring: Configuring; conditions: HostConditions },
@@ -17,7 +17,7 @@ export function createAgent(
   const agent = new Agent({ ...node, ...parts, stopTimeoutMs: node.config.stop_timeout })
   const handover = () => {
     if (isMainOfContainer()) throw new RefusedError(HANDOVER_ENDS_CONTAINER)
-    void agent.handover() // the client gets its response before the API ends
+    void agent.handover() // not awaited, so that the client gets its response before the API shuts down
     return { handover: 'begun' } as const
   }
   node.components.add({ api: { 'POST /v1/handover': handover } })

@@ -1,7 +1,10 @@
 import { Maintenance } from '../../balancer/drain/index.ts'
 import type { NodeContext } from './context.ts'
 
-/** Lets operators put pools into maintenance. A balancer needs them before HAProxy starts. */
+/**
+ * Adds the API that lets operators put pools into maintenance mode. This must run before HAProxy
+ * starts, because the load balancer needs to know which pools are in maintenance.
+ */
 export function keepMaintenance(node: NodeContext): Maintenance {
   const maintenance = new Maintenance(node)
   node.components.add({ api: maintenance.handlers(), alerts: () => maintenance.alerts() })

@@ -12,7 +12,10 @@ const WEB = { name: 'web-2', ip: '10.0.0.3', tags: {} }
 const LB = { name: 'lb', ip: '10.0.0.1', tags: { role: 'balancer' } }
 const THIEF = { name: 'thief', ip: '10.0.0.9' }
 
-/** Returns a host whose firewall has let `LB` and `THIEF` in, and whose next agent has a new key. */
+/**
+ * Returns a host that has just received a new cluster key. Before the key changed, its firewall allowed
+ * `LB` and `THIEF`.
+ */
 async function hostWithNewKey() {
   const stateDir = mkdtempSync(join(tmpdir(), 'new-key-'))
   onTestFinished(() => rmSync(stateDir, { recursive: true }))
@@ -22,7 +25,10 @@ async function hostWithNewKey() {
   await discardLearnedFiles(host as never)
   return {
     letIn: () => JSON.parse(readFileSync(path, 'utf8')).members.map(({ ip }: typeof LB) => ip),
-    /** Runs an agent for some virtual seconds. `othersAt` returns the other members at a second. */
+    /**
+     * Runs an agent for the given number of virtual seconds. `othersAt` returns the other members of
+     * the cluster at each second.
+     */
     async runAgent(seconds: number, othersAt: (second: number) => object[]) {
       await using scope = new Scope()
       let second = 0
@@ -34,7 +40,7 @@ async function hostWithNewKey() {
       const parts = { firewall, docker: { routes: { forgetFormerHosts() {} } } }
       expelAbsentMembers({ ...host, serf, scope } as never, parts as never)
       for (; second < seconds; second++) {
-        await setTimeout(0) // lets the promises of this second run
+        await setTimeout(0) // Let pending promises run before the clock advances.
         host.clock.advance(1_000)
       }
     },

@@ -1,4 +1,7 @@
-/** A new cluster key is a clean start, because a thief may have had the old one (docs/guides/keys.md). */
+/**
+ * After the cluster key changes, the agent discards what it learned from other members, because an
+ * attacker may have had the old key (docs/guides/keys.md).
+ */
 import { join } from 'node:path'
 import * as z from 'zod'
 import { poll, sleep, StateFile } from '../../base/tools/index.ts'
@@ -7,12 +10,21 @@ import type { Firewall } from '../../host/firewall/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import type { HostContext, NodeContext } from './context.ts'
 
-/** The files in `state_dir` that hold what other members have said. Gossip resets its own snapshot. */
+/**
+ * The files in `state_dir` that store information from other members. Serf's snapshot file isn't
+ * listed, because gossip resets it separately.
+ */
 const LEARNED_FILES = ['shared-state.json', 'replicas.json']
-/** The time in which the other hosts must get the new key, after the first balancer has. */
+/**
+ * How long the other hosts have to rejoin with the new key, once the first load balancer is using it.
+ */
 const RETURN_MS = 60_000
 
-/** @throws the system's error if a file cannot be written or deleted */
+/**
+ * Deletes the state that was learned from other members, and records that absent members still have to
+ * be expelled.
+ * @throws the file system's error if a file can't be written or deleted.
+ */
 export async function discardLearnedFiles({ config, log }: HostContext): Promise<void> {
   await pendingFileOf(config).write(true)
   for (const name of LEARNED_FILES)
@@ -24,8 +36,9 @@ export async function discardLearnedFiles({ config, log }: HostContext): Promise
 }
 
 /**
- * Takes out the servers, host names and firewall entries of members that have not come back with the new
- * key. They cannot go at the start, because the honest hosts get the key one after the other.
+ * After a key change, removes the servers, domains and firewall entries of members that haven't
+ * rejoined with the new key. They can't be removed at startup, because the legitimate hosts receive the
+ * new key one at a time.
  */
 export function expelAbsentMembers(
   { config, serf, clock, scope }: NodeContext,
@@ -42,21 +55,25 @@ export function expelAbsentMembers(
   const pending = pendingFileOf(config)
   scope.run(async signal => {
     if ((await pending.read().catch(() => true)) === undefined) return
-    // A host that stays alone may be the only one with a wrong key. The site must go on then.
-    // The balancers get the key last, and must reach the servers until then.
+    // Wait until this host has rejoined a cluster that includes a load balancer. A host that stays
+    // alone may be the only one with the wrong key, and the site must keep working in that case. Load
+    // balancers get the new key last, and must be able to reach the servers until then.
     const isClusterBack = async () =>
       serf.members().length > 1 && (balancing !== undefined || firewall.hasBalancerInCluster())
     await poll(isClusterBack, { pauseMs: 1_000, clock, signal })
-    await sleep(clock, RETURN_MS, signal).catch(() => undefined) // the agent is stopping
+    await sleep(clock, RETURN_MS, signal).catch(() => undefined) // rejects if the agent is stopping
     if (signal.aborted) return
     balancing?.expelAbsentMembers()
     docker.routes.forgetFormerHosts()
     await firewall.forgetAbsentMembers()
-    await pending.delete().catch(() => undefined) // the next agent repeats these steps
+    await pending.delete().catch(() => undefined) // if this fails, the next agent repeats the steps above
   })
 }
 
-/** Returns the file that exists from a new key until the absent members are out. An agent may end in between. */
+/**
+ * Returns the marker file that exists from a key change until the absent members have been expelled.
+ * The marker is kept on disk because the agent may restart in between.
+ */
 function pendingFileOf({ state_dir }: HostContext['config']): StateFile<boolean> {
   return new StateFile(join(state_dir, 'new-key.json'), z.boolean())
 }

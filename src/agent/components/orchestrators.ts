@@ -12,7 +12,7 @@ import type { NewNode } from './gossip.ts'
 
 /**
  * Lets an orchestrator or `scale.command` run the replicas of each pool that has `scale`. Does nothing
- * unless this node is a balancer.
+ * unless this node is a load balancer.
  */
 export async function callOrchestrators(
   node: NewNode,

@@ -25,8 +25,8 @@ interface ReplicaParts {
 }
 
 /**
- * Lets operators see the replica counts and set them by hand. Records each change of a count in the
- * event log.
+ * Adds the API that lets operators view the replica counts and set them manually. Also records every
+ * change to a count in the event log.
  */
 export function showReplicas(node: NewNode, { overrides, scaling, scheduler }: ReplicaParts): Overview {
   const { serf, eventLog, scope, components } = node
@@ -43,7 +43,8 @@ export function showReplicas(node: NewNode, { overrides, scaling, scheduler }: R
   const history = new NumberHistory(eventLog)
   const note = () =>
     history.note(hostsOf(serf).length > 0 || demands?.().length ? overview.known() : [])
-  // Members can change faster than all replicas can be counted. So that gets a twentieth of the time.
+  // Membership can change faster than the replicas can be counted, so wait 20 times as long as the last
+  // count took. This limits counting to about 5% of the time.
   let tookMs = 0
   let timer: Timer | undefined
   const noteSoon = () => {

@@ -7,11 +7,17 @@ import { readPublicIps } from '../../replicas/applications/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import type { NodeContext } from './context.ts'
 
-/** A member can claim to be a load balancer, so the number of those that are asked needs a limit. */
+/**
+ * The maximum number of load balancers that are queried. A limit is needed because any member can claim
+ * to be a load balancer.
+ */
 const BALANCERS_MAX = 16
 const ASK_MS = 3_000
 
-/** Lets this load balancer confirm the probes of others, and probe the applications' sites itself. */
+/**
+ * Starts probing the applications' sites, and adds the API with which this load balancer confirms that
+ * it received another one's probes.
+ */
 export async function watchSites(
   node: NodeContext,
   { balancer }: Balancing,
@@ -42,7 +48,7 @@ export async function watchSites(
   components.add({
     api: {
       'POST /internal/probe-log': ({ body: { marks, agoMs } }) => ({
-        // The question itself has taken some time to arrive.
+        // Search slightly further back than `agoMs`, because this request itself took time to arrive.
         ...accessLog.find(marks, clock.wallMs() - agoMs - ASK_MS),
         ips: [...interfaceIps().slice(0, 250), ...(readPublicIps(config.state_dir)?.ips ?? [])],
       }),

@@ -12,10 +12,10 @@ import { CompleteReleases } from '../../replicas/applications/index.ts'
 import type { NodeContext } from './context.ts'
 
 /**
- * Starts the providers of this node's balancer. `STARTERS` lists the providers that a pool can name in
- * `from`.
- * @param others more providers that list the servers of members, in addition to `GossipProvider`
- * @returns undefined if this node is not a balancer
+ * Starts the service discovery providers of this node's load balancer. `STARTERS` lists the providers
+ * that a pool can name in `from`.
+ * @param others Providers that list the servers of cluster members, in addition to `GossipProvider`.
+ * @returns undefined if this node isn't a load balancer.
  */
 export async function startProviders(
   node: NodeContext,

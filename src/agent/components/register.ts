@@ -8,8 +8,8 @@ import type { NewNode } from './gossip.ts'
 import { registryAccessOf } from './providers.ts'
 
 /**
- * Announces the services that have the setting `register` in their registries. The code for registries
- * is loaded only when the first such service appears.
+ * Registers the services that have a `register` setting with their service registries. The registry
+ * code isn't loaded until the first such service appears.
  */
 export function registerServices(
   node: NewNode,
@@ -52,7 +52,8 @@ async function createRegistrations(node: NewNode, configuring: Configuring) {
   const drains = new Drains(node)
   const isDrained = (service: ServiceStatus) => {
     const ofHost = drains.ofHost(node.node, service.spec.pool)
-    // The scheduler stops each replica of a drained host when another host has replaced it.
+    // Unless the drain is forced, a replica on a drained host stays registered, because the scheduler
+    // stops it once another host has replaced it.
     const isHostOut = ofHost !== undefined && (ofHost.forced || service.spec.scale === undefined)
     return isHostOut || drains.hasInstance(service) || tags.isDraining(service)
   }

@@ -14,9 +14,9 @@ interface ScalingParts {
 }
 
 /**
- * Starts autoscaling. Every host reports how busy its replicas are. A balancer also calculates how many
- * replicas the traffic needs.
- * @returns undefined if this node is not a balancer
+ * Starts autoscaling. Every host reports how busy its replicas are, and a load balancer also calculates
+ * how many replicas the traffic needs.
+ * @returns undefined if this node isn't a load balancer.
  */
 export function scaleWithTraffic(node: NewNode, parts: ScalingParts): Scaling | undefined {
   const { scope, components } = node

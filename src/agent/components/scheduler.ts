@@ -13,7 +13,10 @@ import { readMemory } from '../drivers/usage.ts'
 import { measureMemory } from '../services/host-meter.ts'
 import type { NewNode } from './gossip.ts'
 
-/** A row of `allow_servers` that another member has changed is restored within this time. */
+/**
+ * How often `allow_servers` is announced. If another member overwrites an entry in the shared state, it
+ * is restored within this time.
+ */
 const ANNOUNCE_MS = 1_000
 
 /** Runs the local replicas of the services with `scale`, and replaces instances that hang or fail. */
@@ -48,8 +51,8 @@ export async function scheduleReplicas(
 }
 
 /**
- * Tells all hosts which members this balancer's pools allow. It looks each second, because any member can
- * change the shared state.
+ * Tells all hosts which members this load balancer's pools allow. The announcement is checked every
+ * second, because any member can overwrite the shared state.
  */
 export function announceAllowedServers(node: NewNode, balancing: Balancing | undefined): void {
   if (balancing === undefined) return
@@ -65,14 +68,14 @@ export function announceAllowedServers(node: NewNode, balancing: Balancing | und
           )
         hasWarned = true
       })
-      await sleep(clock, ANNOUNCE_MS, signal).catch(() => undefined) // the agent is stopping
+      await sleep(clock, ANNOUNCE_MS, signal).catch(() => undefined) // rejects if the agent is stopping
     }
   })
 }
 
 /**
- * Tells the hosts that run replicas which replicas this balancer has lost or found broken. So they
- * learn it sooner than from gossip's failure detection.
+ * Tells the hosts that run replicas which replicas this load balancer can't reach or considers broken,
+ * so that they find out sooner than through gossip's failure detection.
  */
 export function reportLostHosts(node: NewNode, balancing: Balancing | undefined): void {
   if (balancing === undefined) return

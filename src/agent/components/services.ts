@@ -72,8 +72,8 @@ export function manageServices(
 }
 
 /**
- * Tracks the services that had to be killed when they were stopped. Also reads earlier kills from the
- * event log, because services are often killed while an agent stops.
+ * Tracks the services that had to be killed because they didn't stop in time. Earlier kills are read
+ * from the event log, because services are often killed while an agent is shutting down.
  */
 function followKilledStops({ clock, supervisor, eventLog, scope }: NodeContext): KilledStops {
   const kills = new KilledStops()
@@ -90,8 +90,8 @@ function followKilledStops({ clock, supervisor, eventLog, scope }: NodeContext):
 }
 
 /**
- * Lets operators drain servers on all balancers. Draining a balancer also moves its shared addresses
- * away.
+ * Adds the API that lets operators drain servers on all load balancers. Draining a load balancer also
+ * moves its virtual IPs away.
  */
 export function manageDrains(
   node: NodeContext,
@@ -110,7 +110,7 @@ export function manageDrains(
   return drains
 }
 
-/** Lets operators deploy a new version. */
+/** Adds the API that lets operators deploy a new release. */
 export async function manageDeploys(
   node: NodeContext,
   applications: Applications,
@@ -138,14 +138,17 @@ export async function manageDeploys(
 }
 
 /**
- * Replaces outdated services as soon as that is safe. A service is outdated if an earlier agent has
- * started it with other settings.
+ * Replaces outdated services as soon as it is safe to do so. A service is outdated if a previous agent
+ * started it with different settings.
  */
 export function replaceOutdatedServices(node: NodeContext, services: HostServices): void {
   replaceOutdated(node.config.cluster, services, node, node.scope)
 }
 
-/** Replaces the instances that come near their `mem_limit`, and kills one that would use up the host's memory. */
+/**
+ * Replaces instances that approach their `mem_limit`, and kills an instance that is about to exhaust
+ * the host's memory.
+ */
 export function enforceMemoryLimits(node: NodeContext): void {
   node.scope.run(signal => watchMemoryLimits({ ...node, measureMemory }, signal))
   node.scope.run(signal =>
@@ -153,7 +156,7 @@ export function enforceMemoryLimits(node: NodeContext): void {
   )
 }
 
-/** Raises an alert if an application meets a limit, or if the disk is nearly full. */
+/** Raises an alert if an application reaches a resource limit, or if the disk is nearly full. */
 export function watchLimits({ config, clock, log, supervisor, scope, components }: NodeContext): void {
   const limits = new LimitWatch(clock)
   const disk = new DiskWatch(config.state_dir, new DockerClient(config.docker.socket), clock, () =>
@@ -171,21 +174,22 @@ export function watchLimits({ config, clock, log, supervisor, scope, components 
 }
 
 /**
- * Ends the agent when its main service has ended permanently. If the agent runs in a container, the
- * container ends too.
+ * Stops the agent when its main service has exited for good. If the agent runs in a container, the
+ * container exits too.
  */
 export function endWithMainService({ config, supervisor }: NodeContext, agent: Agent): void {
   if (config.mainService === undefined) return
   const endIfFailed = ({ name, state, reason, difference }: ServiceStatus) => {
-    if (difference !== undefined) return // its successor follows
+    if (difference !== undefined) return // this instance is outdated, and a new one will replace it
     if (name === config.mainService && (state === 'quarantined' || state === 'exited'))
       agent.endAfter(reason)
   }
   supervisor.onChange(endIfFailed)
   for (const service of supervisor.services()) {
-    // A container that starts again must run its command again.
+    // If the main service exited under the previous agent, start it again, because a restarted
+    // container must rerun its command.
     const hasEndedBefore = service.state === 'exited' && service.adopted
     if (hasEndedBefore && service.name === config.mainService) supervisor.restart(service.name)
-    else endIfFailed(service) // it may have failed meanwhile
+    else endIfFailed(service) // the service may have failed before the listener was added
   }
 }

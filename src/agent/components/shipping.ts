@@ -19,17 +19,18 @@ interface Settings {
 }
 
 /**
- * The maximum time to ship the remaining log lines when the agent stops. A host keeps unsent lines for
- * its next agent. A container gets more time, because it may be removed together with these lines.
+ * The maximum time that a stopping agent spends shipping the remaining log lines. A host keeps unsent
+ * lines for its next agent. A container gets more time, because its unsent lines are lost if it is
+ * removed.
  */
 const LAST_LINES_MS_MAX = { host: 5_000, container: 30_000 }
 /** Docker's default time between SIGTERM and SIGKILL when it stops a container. */
 const DOCKER_STOP_MS = 10_000
 
 /**
- * Prepares log shipping: `log.ship` and the copy of `balancer.access_log`. Shipping is prepared before
- * the services start, so that no line is deleted before every sink has received it. Parts end in
- * reverse order, so shipping ends after the services and after the event log.
+ * Sets up log shipping for `log.ship` and `balancer.access_log`. This runs before the services start,
+ * so that no line is deleted until every sink has received it. Because components stop in reverse
+ * order, shipping also outlives the services and the event log.
  */
 export async function prepareShipping(host: HostContext): Promise<Shipping> {
   const shipping = new Shipping(host)
@@ -38,7 +39,9 @@ export async function prepareShipping(host: HostContext): Promise<Shipping> {
   return shipping
 }
 
-/** Ships the logs of this host. Until there is a sink, it loads nothing and does no work. */
+/**
+ * Ships this host's logs to the log sinks. The shipping code isn't loaded until a sink is configured.
+ */
 export class Shipping {
   readonly #host: HostContext
   #settings: Settings
@@ -46,8 +49,8 @@ export class Shipping {
   #logs: HostLogs | undefined
   #stopBeganMs: number | undefined
   /**
-   * A signal that aborts when the agent's `stop` is called a second time. Set only if the whole host
-   * stops, and not for a handover.
+   * Aborts when the agent's stop is forced. Only set when the agent stops completely, not during a
+   * handover.
    */
   #forcedStop: AbortSignal | undefined
 
@@ -81,8 +84,9 @@ export class Shipping {
   }
 
   /**
-   * Starts to send logs. Call this after adding all components that can delay a stop. Components learn
-   * of a stop in reverse order. So shipping learns of it first, and knows when the stop really began.
+   * Starts shipping logs. Call this after adding every component that can delay a stop. Components are
+   * notified of a stop in reverse order, so shipping is then notified first and can record when the
+   * stop began.
    */
   async start(node: NodeContext, agent: Agent, balancing: Balancing | undefined): Promise<void> {
     const { components, clock, eventLog } = node
@@ -90,7 +94,8 @@ export class Shipping {
       prepareToLeave: () => void (this.#stopBeganMs = clock.nowMs()),
       stop: how => void (this.#forcedStop = how === 'stop' ? agent.forcedStop : undefined),
     })
-    // The balancer can have started with saved settings, and not with those in the files.
+    // Use the load balancer's actual settings, because it may have started from saved settings that
+    // differ from the files.
     await this.configure({ accessLog: balancing?.settings().access_log })
     this.#logs = {
       node: node.node,
@@ -118,15 +123,18 @@ function accessLogTarget({ log, accessLog }: Settings): ShippingSettings['access
 }
 
 /**
- * Returns how long the stopping agent may spend on shipping the remaining log lines. The last 5 % of
- * the time limit for the whole stop is reserved for the process to exit.
+ * Returns how long a stopping agent may spend shipping the remaining log lines. The last 5% of the
+ * stop's overall time limit is reserved for the process to exit.
+ * @param elapsedMs The time since the stop began.
+ * @param stopMsMax The `stop_timeout` setting, if it is set.
  */
 export function lastLinesMs(
   elapsedMs: number,
   stopMsMax: number | undefined,
   isContainer: boolean,
 ): number {
-  // A container that still runs after Docker's default has been given more time.
+  // If the container is still running after Docker's default stop timeout, its timeout must be longer,
+  // so the default doesn't apply.
   const dockerMs = elapsedMs < DOCKER_STOP_MS ? DOCKER_STOP_MS : undefined
   const limitMs = stopMsMax ?? (isContainer ? dockerMs : undefined)
   if (limitMs === undefined) return LAST_LINES_MS_MAX.host

@@ -8,8 +8,8 @@ import type { Balancing } from '../balancer/balancing.ts'
 import type { NodeContext } from './context.ts'
 
 /**
- * Serves the list of the cluster's servers to Traefik. Also tells a stopping service whether Traefik still
- * uses it.
+ * Serves the list of the cluster's servers to Traefik. Also lets a service that is stopping find out
+ * whether Traefik still uses it.
  */
 export async function feedTraefik(node: NodeContext, balancing: Balancing | undefined): Promise<void> {
   const { config, clock, serf, peers, scope, components } = node
@@ -25,7 +25,8 @@ export async function feedTraefik(node: NodeContext, balancing: Balancing | unde
   const drainOf = (server: WantedServer) => {
     const found = drains.ofServer(server)
     if (found.some(({ forced }) => forced)) return 'forced'
-    // A drained host stops each replica itself, when another host has replaced it.
+    // Ignore a host's drain for its replicas, because the host stops each replica itself once another
+    // host has replaced it.
     return found.some(drain => drain.server !== server.host || !isReplica(server))
       ? 'drained'
       : undefined
@@ -42,13 +43,13 @@ export async function feedTraefik(node: NodeContext, balancing: Balancing | unde
     return { ...all, servers: all.servers.filter(allowedIn(balancing?.settings().pools ?? {})) }
   }
   const feed = new TraefikFeed({ clock, serf, members: { list }, drainOf, checks, joinsOthers })
-  const follow = () => void members.list() // pings new members
+  const follow = () => void members.list() // listing the members also pings any new ones
   follow()
   scope.defer(serf.onChange(follow))
   scope.defer(peers.answer(TRAEFIK_CALL, async server => ({ isInUse: feed.isInUse(server) })))
   components.add({
     api: {
-      // Only a request with a key has a user.
+      // `user` is only set if the request was authenticated with a key.
       'GET /v1/traefik': ({ user }) => feed.fetch(user !== undefined),
     },
   })

@@ -3,8 +3,8 @@ import { crowdPauseMs, type Scope } from '../../base/tools/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 
 /**
- * Makes V8 compact its heap while the cluster has a crowd of members. That saves about 20 MiB. It is off at
- * other times, because it makes a change in a large pool 2.5 times as slow.
+ * Makes V8 optimize for heap size while the cluster is very large, which saves about 20 MiB. The option
+ * is off at other times, because it makes changes to a large pool 2.5 times slower.
  */
 export function compactHeapInCrowd(serf: Serf, scope: Scope): void {
   let isCompacting = false

@@ -1,4 +1,7 @@
-/** Finds the version of the program in a folder, from the files that deploy tools leave there. */
+/**
+ * Determines the version of the program in a directory from the files that deployment tools leave
+ * there.
+ */
 import { lstat, realpath } from 'node:fs/promises'
 import { join } from 'node:path'
 import { readRegularFile } from '../../base/tools/index.ts'
@@ -8,22 +11,22 @@ const NUMBER = /^v?\d{1,9}(?:\.\d{1,9}){1,3}(?:[-+][\w.+-]{1,20})?$/
 const COMMIT = /^[\da-f]{40}$/
 const BRANCH = /^ref: (refs\/heads(?:\/\w[\w.-]*){1,4})$/
 /**
- * The tolerance for comparing a file's change time with the start of a process. That start time is only
- * accurate to about a second.
+ * The tolerance when comparing a file's change time with a process's start time, which is only accurate
+ * to about a second.
  */
 const SLACK_MS = 2_000
 
 /**
- * Returns the version of the program in `directory`, for example `1.4.2 (3f9c2ab)`. Accepts only a
- * version number or a commit hash, because a service can write any text into these files.
- * @param startedAtMs when the service started. Files that changed later are ignored, because they do
- *   not describe the running program
+ * Returns the version of the program in `directory`, for example `1.4.2 (3f9c2ab)`. Only version
+ * numbers and commit hashes are accepted, because a service can write anything into these files.
+ * @param startedAtMs When the service started. Files that changed later are ignored, because they don't
+ *   describe the running program.
  */
 export async function findVersion(directory: string, startedAtMs: number): Promise<string | undefined> {
   const real = (path: string) => realpath(path).catch(() => '')
   const read = async (name: string) => {
     const path = join(await real(directory), name)
-    if ((await real(path)) !== path) return '' // a link could lead to a file that only root may read
+    if ((await real(path)) !== path) return '' // a symlink could point to a file that only root may read
     const stats = await lstat(path).catch(() => undefined)
     if (!stats?.isFile() || stats.ctimeMs > startedAtMs + SLACK_MS) return ''
     return (await readRegularFile(path, FILE_BYTES_MAX).catch(() => '')).trim()

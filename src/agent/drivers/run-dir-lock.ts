@@ -9,34 +9,35 @@ import {
   waitForLock,
 } from '../../base/tools/index.ts'
 
-/** A directory of the agent cannot be used. Nothing was started. */
+/** Thrown if the agent can't use its run or state directory. Nothing has been started at that point. */
 class RunDirError extends MusterError {
   readonly code = 'AGENT_RUN_DIR'
 }
 
 /**
- * The permissions of the agent's directories. Other users may enter `run_dir`, but not list it. They
- * must enter it, because HAProxy has a socket there and can run as another `user`.
+ * The permissions of the agent's directories. Other users may enter `run_dir` but not list it. They
+ * need that access because HAProxy has a socket there and may run as a different `user`.
  */
 const MODES = { run_dir: 0o711, state_dir: 0o700 } as const
 
-/** Maximum wait for the lock. An earlier agent may still be stopping. */
+/** How long to wait for the lock, in case the previous agent is still stopping. */
 const LOCK_WAIT_MS = 5_000
 
 /**
- * Locks the run directory, so that two agents cannot control the same HAProxy and services.
- * The lock ends with `release`, or when the process dies.
- * @throws RunDirError, or the signal's reason
+ * Locks the run directory, so that two agents can't control the same HAProxy and services. The lock is
+ * held until `release` is called or the process exits.
+ * @throws RunDirError, or the abort reason of `signal`
  */
 export async function lockRunDir(runDir: string, clock: Clock, signal: AbortSignal): Promise<FileLock> {
   const path = join(runDir, '.agent.lock')
   let lock: FileLock | undefined
   claimDirectory('run_dir', runDir)
   try {
-    mkdirSync(runDir, { recursive: true, mode: MODES.run_dir }) // `claimDirectory` reports no error of the disk
+    // Repeated because `claimDirectory` ignores file system errors.
+    mkdirSync(runDir, { recursive: true, mode: MODES.run_dir })
     lock = await waitForLock(path, LOCK_WAIT_MS, clock, signal)
   } catch (cause) {
-    signal.throwIfAborted() // then the directory is not the problem
+    signal.throwIfAborted() // don't report a canceled startup as a problem with the directory
     const problem = `cannot use the run directory ${runDir}: ${messageOf(cause)}; nothing was started`
     const advice = 'Make the directory writable for this user, or choose another one with -run-dir'
     throw new RunDirError(`${problem}. ${advice}`, { cause })
@@ -51,11 +52,11 @@ export async function lockRunDir(runDir: string, clock: Clock, signal: AbortSign
 }
 
 /**
- * Creates a directory, and makes sure that no other user can write to it. The agent trusts the sockets,
- * keys and pids in it. Disk errors are ignored here, because the parts that write to the directory
- * report them.
- * @throws RunDirError if the directory, or a link to it, belongs neither to the agent's user nor to
- *   root
+ * Creates a directory and makes sure that no other user can write to it, because the agent trusts the
+ * sockets, keys and PIDs in it. File system errors are ignored here, because the components that write
+ * to the directory report them.
+ * @throws RunDirError if the directory, or a symlink to it, is owned by someone other than root or the
+ *   agent's user.
  */
 export function claimDirectory(setting: keyof typeof MODES, path: string): void {
   let otherUid: number | undefined

@@ -38,6 +38,6 @@ test('mapped files do not count as memory, and shared pages count once', () => {
       writeFileSync(`${proc}/${pid}/smaps_rollup`, 'Pss_Anon: 7\nPss_File: 450\nPss_Shmem: 10')
   }
   expect([[1], [1, 2], [3, 4]].map(pids => memoryBytesOf(pids, { proc }) / 1024)).toEqual([30, 40, 34])
-  // The files in /dev/shm replace the shared pages, because those can be the same.
+  // The size of /dev/shm is counted instead of the shared pages, because both can be the same memory.
   expect(memoryBytesOf([1], { proc, shmBytes: 100 * 1024 }) / 1024).toBe(110)
 })

@@ -1,4 +1,7 @@
-/** Reads what this host and its processes use, from /proc and /sys. See proc(5) and cgroups(7). */
+/**
+ * Reads the resource usage of this host and its processes from /proc and /sys. See proc(5) and
+ * cgroups(7).
+ */
 import { readFileSync, readlinkSync, statSync } from 'node:fs'
 import { statfs } from 'node:fs/promises'
 import { cpus, freemem, totalmem, uptime } from 'node:os'
@@ -11,30 +14,29 @@ export interface ProcessUsage {
   readonly pid: number
   readonly parent: number
   readonly session: number
-  /** Unix time. */
+  /** When the process started, in milliseconds since the Unix epoch. */
   readonly startedAtMs: number
   /**
-   * The CPU time that the process has used since its start, including the time of children that have
-   * ended.
+   * The CPU time that the process has used since it started, including the time of child processes that
+   * have exited.
    */
   readonly cpuMs: number
   /**
-   * The content of `/proc/PID/cgroup`. Empty unless `withCgroup` was set. For a container, it contains
-   * the container's id.
+   * The contents of `/proc/PID/cgroup`, which include the container ID if the process runs in a
+   * container. Empty unless `withCgroup` was set.
    */
   readonly cgroup: string
 }
 
-/** /proc counts in ticks of 1/100 s on all CPUs that Node supports. */
+/** The length of a clock tick in /proc, which is 1/100 s on every architecture that Node supports. */
 const TICK_MS = 10
 /**
- * How many processes are read in one batch, which takes about 5 ms. Between batches, other work such as
- * gossip can run.
+ * How many processes are read in one batch. A batch takes about 5 ms, and other work such as gossip can
+ * run between batches.
  */
 const PROCESSES_AT_ONCE = 100
 /**
- * The folder of this agent's cgroup. It contains files with limits only if the agent runs in a
- * container.
+ * The directory of this agent's cgroup. It only contains limit files if the agent runs in a container.
  */
 const OWN_CGROUP = '/sys/fs/cgroup'
 
@@ -49,7 +51,7 @@ export async function readProcesses(withCgroup: boolean): Promise<ProcessUsage[]
     if (index % PROCESSES_AT_ONCE === 0) await setImmediate()
     const text = readText(`/proc/${pid}/stat`)
     if (text === '') continue
-    // The command in field 2 can contain spaces and `)`.
+    // Split after the last `)`, because the command name in field 2 can contain spaces and parentheses.
     const fields = text.slice(text.lastIndexOf(')') + 2).split(' ')
     const field = (number: number) => Number(fields[number - 3])
     const cpuMs = (field(14) + field(15) + field(16) + field(17)) * TICK_MS
@@ -61,9 +63,10 @@ export async function readProcesses(withCgroup: boolean): Promise<ProcessUsage[]
 }
 
 /**
- * Returns the anonymous and shared memory of these processes, also in swap. A page that they share is counted once.
- * Mapped files are not counted, because the kernel can drop them.
- * @param shmBytes the files in their own /dev/shm, which they may have mapped
+ * Returns the anonymous and shared memory that these processes use, including swap. A page that they
+ * share is counted once. Memory-mapped files aren't counted, because the kernel can evict them.
+ * @param shmBytes The size of the files in the processes' private /dev/shm, which they may also have
+ *   mapped.
  */
 export function memoryBytesOf(pids: readonly number[], { shmBytes = 0, proc = '/proc' } = {}): number {
   let [ownKb, partsKb, sharedKb] = [0, 0, 0]
@@ -84,8 +87,8 @@ export function userOf(pid: number): number | undefined {
 }
 
 /**
- * Returns the real working directory of a process, even if a symbolic link to it has changed since the
- * process started.
+ * Returns the real working directory of a process, or undefined if it can't be read. The result is
+ * correct even if a symlink to the directory has changed since the process started.
  */
 export function directoryOf(pid: number | 'self'): string | undefined {
   try {
@@ -113,8 +116,9 @@ export function readCpu(cgroup = OWN_CGROUP): { readonly usedMs: number; readonl
 }
 
 /**
- * Returns the used and the total memory. If the agent's cgroup or one above it has a limit, as in a container, both
- * values describe the lowest limit. Cached files are not counted, because the kernel can drop them.
+ * Returns the used and total memory. If the agent's cgroup or one of its ancestors has a memory limit,
+ * as in a container, both values describe the cgroup with the lowest limit. The page cache doesn't
+ * count as used, because the kernel can evict it.
  */
 export function readMemory(cgroups = memoryCgroups()): HostReport['memory'] {
   const host = { usedBytes: totalmem() - freemem(), totalBytes: totalmem() }
@@ -131,12 +135,16 @@ export function readMemory(cgroups = memoryCgroups()): HostReport['memory'] {
   const bytesOf = (key: string) => numberIn(stat, `total_${key}`) ?? numberIn(stat, key) ?? 0
   const cachedBytes = bytesOf('inactive_file') + bytesOf('active_file') + bytesOf('slab_reclaimable')
   const ownBytes = Number(read('current') || read('usage_in_bytes')) - cachedBytes
-  // The host can run out before the limit is reached.
+  // The host can run out of memory before the cgroup reaches its limit, so never report more free
+  // memory than the host has.
   const usedBytes = Math.max(0, ownBytes, limit.bytes - (host.totalBytes - host.usedBytes))
   return { usedBytes, totalBytes: limit.bytes }
 }
 
-/** Like `readMemory`, but free swap counts as available. People add swap to run more than fits. */
+/**
+ * Like `readMemory`, but counts free swap as available, because operators add swap in order to run more
+ * than fits in RAM.
+ */
 export function readMemoryWithSwap(): HostReport['memory'] {
   const memory = readMemory()
   if (memory.totalBytes < totalmem()) return memory
@@ -148,7 +156,10 @@ export function readMemoryWithSwap(): HostReport['memory'] {
   }
 }
 
-/** Returns the folders of the agent's memory cgroup, of version 1 or 2, and of all cgroups above it. */
+/**
+ * Returns the directories of the agent's memory cgroup and all of its ancestors. Supports cgroup v1 and
+ * v2.
+ */
 function memoryCgroups(): string[] {
   const text = readText('/proc/self/cgroup')
   const inVersion1 = /^\d+:(?:\w+,)*memory(?:,\w+)*:(.*)$/m.exec(text)?.[1]
@@ -164,8 +175,8 @@ function memoryCgroups(): string[] {
 }
 
 /**
- * Returns the free and total space of the disk with this path. Undefined if the path is gone or belongs
- * to another user.
+ * Returns the free and total space of the file system that contains `path`, or undefined if the path
+ * doesn't exist or is inaccessible.
  */
 export async function readDisk(path: string): Promise<HostReport['disk'] | undefined> {
   const disk = await statfs(path).catch(() => undefined)

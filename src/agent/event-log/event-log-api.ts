@@ -12,7 +12,11 @@ import { matchesName, resolveServer, toNamedServer } from '../../balancer/pool/i
 /** The latest time that `toISOString` accepts. */
 const TIME_MS_MAX = 8.64e15
 
-/** Answers `GET /v1/history`. @throws the system's error if `at` is set and reading fails */
+/**
+ * Handles `GET /v1/history`. Returns a page of event log records or, if `at` is set, the state of the
+ * pools at that time.
+ * @throws the file system's error if `at` is set and the event log can't be read.
+ */
 export async function historyOf(
   eventLog: EventLog,
   { at, what: subject, since, until, kind, ...page }: RequestOf<'GET /v1/history'>,
@@ -44,7 +48,8 @@ async function poolsOf(
 ): Promise<HistoryPools> {
   const past = await eventLog.poolsAt(at)
   const times = { at: isoOf(at), begins: beginsOf(eventLog) }
-  // `whole` is false only if a known list may lack servers.
+  // Report `whole: true` when nothing is known, because `whole: false` means that a known list of
+  // servers may be incomplete.
   if (past === undefined) return { ...times, known: false, servers: [], whole: true }
   const { servers, agent, isComplete } = past
   const isRequested = ({ pool, server, address }: PoolServer) =>

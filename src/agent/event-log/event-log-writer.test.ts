@@ -39,7 +39,7 @@ function memberOf(
   return { name, ip: '10.0.0.2', port: 7946, status, tags } as SerfMember
 }
 
-/** A cluster that says what it is told to. */
+/** Returns a fake Serf with these members, and a `tell` function that makes it emit an event. */
 function clusterOf(...members: SerfMember[]) {
   let tell: (event: SerfEvent) => void = () => undefined
   const engine = {
@@ -53,7 +53,7 @@ function clusterOf(...members: SerfMember[]) {
   return { serf: engine as unknown as Serf, tell: (event: SerfEvent) => tell(event) }
 }
 
-/** Pool web with one server. */
+/** Returns a load balancer status in which the pool `web` has one server in the given state. */
 function foundWith(state: ServerStatus['state'], weight = 1): Pick<BalancerStatus, 'pools'> {
   const server = { name: 'web-2', ip: '10.0.0.2', port: 80, weight, reason: { code: 'alive' }, state }
   return {
@@ -114,7 +114,7 @@ test('the event log shows whether an agent was stopped, handed over, was killed 
     await own[Symbol.asyncDispose]()
   })
   await run((_, own) => own[Symbol.asyncDispose]())
-  await run(({ eventLog }) => eventLog.close()) // killed: no last word
+  await run(({ eventLog }) => eventLog.close()) // Simulates a killed agent, which writes no final record.
   const last = await started()
   last.followMembers(serf, scope)
   const agents = (await last.eventLog.read({ kinds: ['agent'] })).records as readonly {

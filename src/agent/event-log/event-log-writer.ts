@@ -32,14 +32,15 @@ interface WriterDeps {
   readonly pid: number
 }
 
-/** A change of a server, with its reason as a code. */
+/** A change to a server, with its reason as a code. */
 type Change = Omit<ReceiptChange, 'reason' | 'why'> & { readonly reason: Reason }
-/** A server that HAProxy has now, in the form of the event log. */
+/** A server that is currently in HAProxy, in the event log's format. */
 type CurrentServer = Omit<PoolServer, 'since' | 'reason'> & { readonly reason: Reason }
 
 /**
- * The records that a service may write while it restarts, counted as one byte each. A crash loop would use up the
- * share that all services have in the event log.
+ * How many records a restarting service may write per hour. `Quota` counts bytes, so each record is
+ * charged as one byte. Without this limit, a crash loop would use up the space that all services share
+ * in the event log.
  */
 const RESTART_RECORDS = { bytes: 100, perMs: 3_600_000 }
 
@@ -60,7 +61,9 @@ export async function startEventLogWriter(
   return writer
 }
 
-/** Writes other modules' events to the event log. Only `end` waits for the disk. Never throws. */
+/**
+ * Writes other modules' events to the event log. No method throws, and only `end` waits for the disk.
+ */
 export class EventLogWriter {
   readonly eventLog: EventLog
   readonly #clock: Clock
@@ -71,7 +74,7 @@ export class EventLogWriter {
   readonly #services = new Map<string, string>()
   readonly #restartQuota: Quota
   #isClosed = false
-  /** The record that `end` writes. Undefined if the agent's start was not recorded. */
+  /** The final record that `end` writes, or undefined if the agent's start was never recorded. */
   #endRecord: { readonly event: AgentEntry['event']; readonly reason?: string } | undefined
 
   constructor(eventLog: EventLog, { clock, pid }: Pick<WriterDeps, 'clock' | 'pid'>) {
@@ -92,25 +95,29 @@ export class EventLogWriter {
     this.eventLog.append({ kind: 'receipt', ...receipt, changes })
   }
 
-  /** Records that HAProxy's checks took a server out of traffic, or put it back. */
+  /** Records that HAProxy's health checks took a server out of rotation or put it back. */
   recordCheck(check: CheckChange): void {
     this.eventLog.append({ kind: 'check', ...check, ...reasonFields(check.reason) })
   }
 
   recordDetection(change: DetectionChange): void {
     const { isActing, detector, pool, server } = change
-    // The fault need not be over: detection also ends when the server is down or gone.
+    // Don't claim that the server recovered, because a detection also ends when the server goes down or
+    // disappears.
     const what = isActing ? toSentence(change) : `no longer in effect: ${toSentence(change)}`
     this.eventLog.append({ kind: 'outlier', detector, what, pool, server, why: { ...change } })
   }
 
-  /** Records that the agent has started and joined. From now on, also records every change of a member. */
+  /**
+   * Records that the agent started and joined the cluster, and then records every change to a member.
+   */
   followMembers(serf: Serf, scope: Scope): void {
     this.#node = serf.local().name
     const isEndMissing = this.eventLog.lastAgentEvent?.event === 'started'
     const reason = 'the previous agent was killed, or the host went down'
     this.#recordAgent({ event: 'started', ...(isEndMissing ? { reason } : {}) })
-    // `recordAtEnd` replaces this when the start is complete.
+    // This default only applies if startup fails, because `recordAtEnd` replaces it in a normal
+    // shutdown.
     this.#endRecord = { event: 'stopped', reason: 'startup failed or was aborted' }
     for (const member of serf.members())
       if (member.name === this.#node) this.#recordMember('join', member)
@@ -124,8 +131,8 @@ export class EventLogWriter {
   }
 
   /**
-   * Records changes of HAProxy's servers that happened while no agent was running. If the
-   * event log is new, records all servers. Call this before the first `recordReceipt`.
+   * Records the changes to HAProxy's servers that happened while no agent was running. If the event log
+   * is new, records all servers. Call this before the first `recordReceipt`.
    */
   recordMissedChanges({ pools }: Pick<BalancerStatus, 'pools'>): void {
     const current = pools.flatMap(({ name, servers }) =>
@@ -145,6 +152,7 @@ export class EventLogWriter {
     })
   }
 
+  /** Sets the event that `end` records as the agent's final entry. */
   recordAtEnd(event: 'stopped' | 'handed over'): void {
     this.#endRecord = { event }
   }
@@ -177,7 +185,8 @@ export class EventLogWriter {
   #recordMember(event: MemberEntry['event'], member: SerfMember): void {
     const before = this.#members.get(member.name) ?? null
     const after = stateOf(member)
-    // The records of the kind `scale` tell these changes in words.
+    // Skip updates that only affect tags that the event log omits. Changes to replica counts have their
+    // own `scale` records.
     if (event === 'update' && isDeepStrictEqual(before, after)) return
     if (event === 'reap') this.#members.delete(member.name)
     else this.#members.set(member.name, after)

@@ -1,6 +1,6 @@
 /**
- * Serves Serf's RPC. Muster's commands use a unix socket. Serf's own commands use a TCP port, which is
- * open only if `cluster.rpc` is set.
+ * Serves Serf's RPC protocol. Muster's commands connect through a Unix socket. The `serf` command
+ * connects to a TCP port, which is only open if `cluster.rpc` is set.
  */
 import { rpcSocketOf } from '../../cluster/api/index.ts'
 import {
@@ -25,7 +25,7 @@ import type { AgentConfig } from '../../config/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { runtimeFacts } from './drivers/runtime-facts.ts'
 
-/** The agent's log. Its `lines` are what Serf's command `monitor` shows. */
+/** The agent's log. `lines` provides the output of `serf monitor`. */
 export type AgentLog = Log & { readonly lines?: RpcLogSource }
 
 interface RpcDeps {
@@ -37,7 +37,7 @@ interface RpcDeps {
   readonly agent: { leave(): Promise<void>; stopAfterLeave(): Promise<void> }
 }
 
-/** Answers Serf's RPC on a unix socket, and on TCP if `cluster.rpc` asks for it. */
+/** Starts serving Serf's RPC protocol on a Unix socket, and also on TCP if `cluster.rpc` is set. */
 export async function startRpc(
   config: AgentConfig,
   deps: RpcDeps,
@@ -52,19 +52,22 @@ export async function startRpc(
 }
 
 /**
- * Returns an alert if Serf's RPC listens on TCP without a key, because then every local user can use
- * it.
+ * Returns an alert if the RPC server listens on TCP without an authentication key, because any local
+ * user can then use it.
  */
 export function rpcAlerts({ cluster: { rpc, rpc_auth } }: AgentConfig): RaisedAlert[] {
   return rpc === false || rpc_auth ? [] : [{ code: 'rpc-open', address: formatAddress(rpc) }]
 }
 
-/** The user name that the event log records for RPC commands. Serf's RPC sends no user name. */
+/**
+ * The user name that the event log records for RPC commands, because Serf's RPC protocol doesn't
+ * identify the user.
+ */
 const ACTOR = 'over RPC'
 
 /**
- * Answers the commands of Serf's RPC. The event log records each command that changes
- * something, but neither payloads of events nor encryption keys, because they can be secret.
+ * Returns the implementation of Serf's RPC commands. Every command that changes something is recorded
+ * in the event log, but without event payloads or encryption keys, because those may be secret.
  */
 export function rpcBackend(
   { node, event_handlers }: Pick<AgentConfig, 'node' | 'event_handlers'>,
@@ -138,7 +141,10 @@ export function rpcBackend(
   }
 }
 
-/** Returns the event handlers as `serf info` shows them: a script for each `KIND:NAME`. */
+/**
+ * Returns the event handlers in the format of `serf info`, which maps each `KIND:NAME` filter to its
+ * script.
+ */
 function scriptsByFilter(handlers: readonly string[]): Record<string, string> {
   const scripts: Record<string, string> = {}
   for (const { filters, script } of handlers.map(parseHandler))

@@ -32,13 +32,13 @@ interface HostMeterDeps {
 }
 
 /**
- * A service to measure, with the pid of its main process or the id of its container. Both are undefined
- * while it is not running.
+ * A service to measure, identified by the PID of its main process or the ID of its container. Both are
+ * undefined while the service isn't running.
  */
 interface Subject extends ServiceUsage {
   readonly pid?: number | undefined
   readonly mark?: number | undefined
-  /** The cgroup that has all its processes, if it is in a slice. */
+  /** The cgroup that contains all of the service's processes, if the service runs in a slice. */
   readonly scope?: string | undefined
   readonly containerId?: string | undefined
 }
@@ -49,10 +49,7 @@ interface Sample {
   readonly processesOf: (subject: Subject) => ProcessUsage[]
 }
 
-/**
- * How long a report is reused for further requests. A new report is expensive, because it reads all of
- * /proc.
- */
+/** How long a report is cached. Building a new report is expensive, because it reads all of /proc. */
 const SHARED_MS = 1_000
 /**
  * CPU usage is the difference between two samples. If the previous sample is older than this, two new
@@ -62,7 +59,8 @@ const SAMPLE_AGE_MS_MAX = 15_000
 const SECOND_SAMPLE_MS = 300
 
 /**
- * Measures the resource usage of this host and its services. Measures only when a report is requested.
+ * Measures the resource usage of this host and its services. Nothing is measured until a report is
+ * requested.
  */
 export class HostMeter {
   readonly #deps: HostMeterDeps
@@ -77,7 +75,8 @@ export class HostMeter {
   report(): Promise<HostReport> {
     const { clock } = this.#deps
     if (this.#report !== undefined && clock.nowMs() < this.#sharedUntilMs) return this.#report
-    // No second report starts before this one ends. So a disk that hangs blocks only one thread.
+    // Don't start another measurement until this one finishes, so that a hung disk blocks at most one
+    // thread.
     this.#sharedUntilMs = Number.POSITIVE_INFINITY
     this.#report = this.#measure().finally(() => {
       this.#sharedUntilMs = clock.nowMs() + SHARED_MS
@@ -113,7 +112,7 @@ export class HostMeter {
   }
 }
 
-/** Returns the pids of each service, by its name. */
+/** Returns the PIDs of each service's processes, keyed by service name. */
 export async function findProcesses(
   services: readonly ServiceStatus[],
 ): Promise<Map<string, number[]>> {
@@ -136,7 +135,10 @@ export async function measureMemory(
   })
 }
 
-/** Reads all of /proc, unless each service has a scope. */
+/**
+ * Returns a function that lists a service's PIDs. This scans all of /proc, unless every service has its
+ * own cgroup.
+ */
 async function findPids(subjects: readonly Subject[]): Promise<(subject: Subject) => number[]> {
   const hasOthers = subjects.some(({ scope }) => scope === undefined)
   const processesOf = hasOthers ? await assignProcesses(subjects) : () => []
@@ -155,7 +157,8 @@ function subjectOf({ name, spec, pid, instance }: ServiceStatus): Subject {
     port: spec.port,
     scope: pid === undefined ? undefined : scopeOf(pid),
   }
-  // An agent in a container may see another process under the pid of a service's container.
+  // Identify a container by its ID instead of its PID, because if the agent runs in a container too,
+  // that PID may refer to a different process.
   if (spec.image !== undefined)
     return { ...known, version: withTag(spec.image), containerId: instance?.containerId }
   const directory = pid === undefined ? undefined : directoryOf(pid)
@@ -163,7 +166,7 @@ function subjectOf({ name, spec, pid, instance }: ServiceStatus): Subject {
   return { ...known, pid, mark: instance?.mark, directory: isInherited ? undefined : directory }
 }
 
-/** Adds `:latest` to an image name without a tag, as the container engine does. */
+/** Adds `:latest` to an image name that has no tag, as Docker does. */
 function withTag(image: string): string {
   return /[:@][^/]*$/.test(image) ? image : `${image}:latest`
 }
@@ -190,14 +193,15 @@ async function usageOf(subject: Subject, before: Sample, now: Sample): Promise<S
 }
 
 /**
- * Reads all of /proc. The result finds the processes of a scope or a container, or those with a service's session or mark, and
- * all their children.
+ * Scans all of /proc, and returns a function that lists a service's processes. These are the processes
+ * in the service's cgroup or container. If it has neither, they are the processes with the service's
+ * session or mark, and all of their descendants.
  */
 async function assignProcesses(subjects: readonly Subject[]): Promise<Sample['processesOf']> {
   const processes = await readProcesses(subjects.some(subject => subject.containerId !== undefined))
   const children = groupBy(processes, ({ parent }) => parent)
   const sessions = groupBy(processes, ({ session }) => session)
-  const known = new Set([0, ...subjects.map(({ pid }) => pid)]) // the kernel's threads have the session 0
+  const known = new Set([0, ...subjects.map(({ pid }) => pid)]) // kernel threads are in session 0
   const daemons = processes.filter(({ session }) => !known.has(session))
   const marked = groupBy(daemons, ({ pid }) => markOf(pid))
   const byPid = new Map(processes.map(facts => [facts.pid, facts]))
@@ -205,7 +209,8 @@ async function assignProcesses(subjects: readonly Subject[]): Promise<Sample['pr
     if (scope !== undefined) return pidsOf(scope).flatMap(each => byPid.get(each) ?? [])
     if (containerId !== undefined) return processes.filter(({ cgroup }) => cgroup.includes(containerId))
     if (pid === undefined) return []
-    // Any process can copy a mark, and so make a neighbour look large.
+    // Only trust the mark if the service runs as root or as the same user as the process. Any process
+    // can copy a mark, and could otherwise inflate another service's usage.
     const isOwn = (daemon: ProcessUsage) => [0, userOf(daemon.pid)].includes(userOf(pid) ?? -1)
     const found = new Set([
       ...(sessions.get(pid) ?? processes.filter(facts => facts.pid === pid)),

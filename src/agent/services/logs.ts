@@ -13,25 +13,30 @@ import { ACCESS_LOG, type HostLogs, serviceOf } from '../../host/logs/index.ts'
 
 export interface LogSources {
   readonly supervisor: Supervisor
-  /** The balancer of this host, if there is one. It adds the names of members to HAProxy's log lines. */
+  /**
+   * This host's load balancer, if it has one. It is used to add member names to HAProxy's log lines.
+   */
   readonly balancer: Pick<Balancer, 'readAccessLine' | 'addMemberNames'> | undefined
 }
 
-/** How often a waiting request looks for new lines. One look takes 0.1 ms for each service. */
+/** How often a waiting request checks for new log lines. Each check takes 0.1 ms per service. */
 const POLL_MS = 100
 /**
- * One request searches the logs for at most this long. To continue, the client sends another request. So
- * a search ends soon after its client has gone.
+ * The maximum time that one request spends searching the logs. The client has to send another request
+ * to continue, so a search stops soon after the client goes away.
  */
 const SEARCH_MS_MAX = 500
 
-/** Answers `GET /v1/logs`. @throws NotFoundError if there is no such service */
+/**
+ * Handles `GET /v1/logs`. If there are no new lines, waits up to `wait` milliseconds for some.
+ * @throws NotFoundError if there is no such service.
+ */
 export async function logsOf(
   { node, clock, ...sources }: LogSources & { readonly node: string; readonly clock: Clock },
   { wait: waitMs = 0, ...query }: RequestOf<'GET /v1/logs'>,
 ): Promise<LogPage> {
   const { supervisor } = sources
-  // A service with `scale` or `schedule` may not have run here yet.
+  // Also accept services with `scale` or `schedule`, which may not have run on this host yet.
   const idle = supervisor.wanted('configuration').filter(({ scale, schedule }) => scale ?? schedule)
   const names = [...new Set([...supervisor.loggedServices(), ...idle.map(({ name }) => name)])]
   if (query.service !== undefined && !names.includes(query.service))
@@ -41,13 +46,17 @@ export async function logsOf(
   const beganMs = clock.nowMs()
   let page = readLogPage(sources, query)
   while (page.lines.length === 0 && clock.nowMs() - beganMs < (page.more ? SEARCH_MS_MAX : waitMs)) {
-    await sleep(clock, page.more ? 0 : POLL_MS) // the agent's other work goes on between two pages
+    // Even a sleep of 0 ms lets the agent do other work between pages.
+    await sleep(clock, page.more ? 0 : POLL_MS)
     page = readLogPage(sources, { ...query, after: page.next })
   }
   return page
 }
 
-/** Reads the next lines of a service with its replicas, or of all services. It never waits. */
+/**
+ * Reads the next log lines of one service and its replicas, or of all services. Returns immediately
+ * even if there are no new lines.
+ */
 function readLogPage(
   { supervisor, balancer }: LogSources,
   { service, grep, after, since, last }: RequestOf<'GET /v1/logs'>,
@@ -55,7 +64,8 @@ function readLogPage(
   const { lines, next, more } = supervisor.readLogs({
     sinceMs: since,
     last,
-    // The access log has far more lines than the services, so it is only shown alone, or searched.
+    // The access log has far more lines than the services' logs, so it is only included if it is
+    // requested by name or in a search.
     isWanted: name =>
       service === undefined
         ? name !== ACCESS_LOG || grep !== undefined
@@ -73,15 +83,16 @@ function readLogPage(
     .filter(line => line.service !== ACCESS_LOG || isShownInAccessLog(line.text))
     .flatMap(line => {
       const report = reportOf(line.service, line.atMs, line.text)
-      const isGap = line.begin === line.end // a search must tell that it has missed lines
+      // A gap is always shown, so that a search reveals that it missed lines.
+      const isGap = line.begin === line.end
       return grep === undefined || isGap || report.line.includes(grep) ? [report] : []
     })
   return { lines: reports, next: formatPositions(next), more }
 }
 
 /**
- * Returns the functions with which the log shipper formats this host's log lines and events. The texts
- * are the same as in `muster logs`.
+ * Returns the functions that the log shipper uses to format this host's log lines and events. The
+ * output is the same as that of `muster logs`.
  */
 export function hostLogsOf(balancer: LogSources['balancer']): Omit<HostLogs, 'node' | 'eventLog'> {
   return {
@@ -109,14 +120,17 @@ export function hostLogsOf(balancer: LogSources['balancer']): Omit<HostLogs, 'no
 }
 
 /**
- * False for the lines in the access log that are not requests. HAProxy adds an empty line at each
- * start. It also writes lines such as `Proxy http stopped …`, which appear in its own log too.
+ * Returns false for access log lines that aren't requests. HAProxy writes an empty line each time it
+ * starts, as well as lines such as `Proxy http stopped …`, which also appear in its main log.
  */
 function isShownInAccessLog(line: string): boolean {
   return line !== '' && !line.startsWith('Proxy ')
 }
 
-/** Reports a request as `10.0.0.9 GET /cart 200 12 ms web/web-2 host=shop.example id=…`. */
+/**
+ * Converts an access log record to a report whose line looks like `10.0.0.9 GET /cart 200 12 ms
+ * web/web-2 host=shop.example id=…`.
+ */
 function accessReportOf(record: AccessRecord): LogLineReport {
   const { atMs, client, method, path, status, durationMs: ms, pool, server, ending, host, id } = record
   const endedEarly = ending !== '--'
@@ -145,7 +159,7 @@ function accessReportOf(record: AccessRecord): LogLineReport {
   }
 }
 
-/** Formats positions as `web 1200 web.2 340`, which is also short in a URL. */
+/** Formats the read position of each log as `web 1200 web.2 340`, which is compact enough for a URL. */
 function formatPositions(positions: ReadonlyMap<string, number>): string {
   return [...positions].flat().join(' ')
 }

@@ -19,12 +19,12 @@ import type { EventLog } from '../../base/event-log/index.ts'
 import { HostServices } from './services.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 
-// Real processes under a real supervisor; the cluster is one balancer that says how many requests
-// are left.
+// These tests run real processes under a real supervisor. The cluster is faked, and has one load
+// balancer that reports how many requests are still open.
 
 const LONG_TIMEOUT = { timeout: 50_000, interval: 20 }
 
-/** A port of 127.0.0.1 that is always open, so that a service is ready as soon as it runs. */
+/** A port on 127.0.0.1 that is always open, so that a service is ready as soon as it starts. */
 let openPort: number
 const listener = createServer()
 
@@ -36,9 +36,12 @@ afterAll(() => listener.close())
 
 let directory: string
 let supervisor: Supervisor | undefined
-/** Sessions that the balancer has left on every endpoint, until that is withdrawn. */
+/**
+ * The number of open sessions that the fake load balancer reports for each endpoint, until the endpoint
+ * is withdrawn.
+ */
 let left: number
-/** How often it was asked. */
+/** How many times the fake load balancer was asked about a service's sessions. */
 let asked: number
 let logged: string[]
 let isEjected: boolean
@@ -85,15 +88,18 @@ function fakeCluster(): { serf: Serf; peers: PeerQueries } {
 }
 
 /**
- * Reads the lines that the services have written: each its version when it starts, and when it is asked
- * to end.
+ * Reads the lines that the services wrote. Each service writes its name and version when it starts, and
+ * again when it receives SIGTERM.
  */
 const lines = () => {
   const path = join(directory, 'lines')
   return existsSync(path) ? readFileSync(path, 'utf8').split('\n').filter(Boolean) : []
 }
 
-/** A service of pool `web` that writes what happens to it, and ends within a minute. */
+/**
+ * Returns a service in the pool `web` that logs its start and stop to a file. It exits by itself after
+ * about a minute.
+ */
 function service(
   name: string,
   version: string,
@@ -159,7 +165,7 @@ test('when the agent stops, a drain in progress continues, and the replacement i
   left = 0
   await stopped
   services.change([service('w1', 'c')], {})
-  await supervised.setServices('balancer', []) // one more turn of the loop
+  await supervised.setServices('balancer', []) // Wait for one more pass of the supervisor's loop.
   expect(supervised.services()).toMatchObject([{ name: 'w1', state: 'stopped' }])
   expect(lines()).toEqual(['w1 a starts', 'w1 a ends'])
 })
@@ -200,7 +206,7 @@ test('a second stop waits for the first one, and kills the services only on requ
   expect(stateOf(supervised, 'w1')).toBe('stopped')
 })
 
-/** Ends with 1 as soon as it is started, and was to open a port. */
+/** Returns a service that exits with status 1 immediately, so it never passes its readiness check. */
 function broken(name: string): ServiceSpec {
   return service(name, 'broken', { command: ['sh', '-c', 'exit 1'], ready: { tcp: 1 } })
 }
@@ -282,7 +288,8 @@ test('a new drain time also applies to the running process, which is not restart
   left = 1
   services.change([service('w1', 'a', { stop: { drain: '60s' } })], {})
   services.change([], {})
-  await vi.waitFor(() => expect(asked).toBeGreaterThan(2), LONG_TIMEOUT) // after 0, 250 and 750 ms
+  // The agent asks after 0, 250 and 750 ms.
+  await vi.waitFor(() => expect(asked).toBeGreaterThan(2), LONG_TIMEOUT)
   expect([stateOf(supervised, 'w1'), lines()]).toEqual(['stopping', ['w1 a starts']])
 })
 

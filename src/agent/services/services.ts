@@ -48,23 +48,31 @@ import type { OldTransfers } from '../../replicas/applications/responses.ts'
 import type { Scheduler } from '../../replicas/scheduler/index.ts'
 import type { Overrides } from '../../replicas/autoscaler/index.ts'
 
-/** Lets the caller abort the agent's start, and says what then happens to the started services. */
+/**
+ * Lets the caller abort the agent's startup, and decide what happens to the services that have already
+ * started.
+ */
 export interface StartupAbort {
-  /** Aborts the start. This also stops the started services, unless `keepsServices` is true. */
+  /**
+   * Aborts the startup. The services that have already started are stopped, unless `keepsServices` is
+   * true.
+   */
   readonly signal: AbortSignal
-  /** Aborted to kill the services at once. */
+  /** Abort this signal to kill the services immediately. */
   readonly forceStop: AbortSignal
   /** If true, the services keep running for the next agent. */
   readonly keepsServices: boolean
 }
 
 /**
- * Maximum wait for the first probes of adopted services, so that the node's first tags list them.
+ * How long to wait for the first readiness checks of adopted services, so that the node's first tags
+ * can list those services.
  */
 const ADOPTED_WAIT_MS = 1_000
 /**
- * The output of one service that is copied into the agent's log, for `docker logs`, a terminal or syslog. The output
- * of applications is not copied: the journal has one rate limit for the whole unit.
+ * How much of each service's output is copied to the agent's log, where it shows up in `docker logs`, a
+ * terminal or syslog. The output of deployed applications isn't copied, because the journal has a
+ * single rate limit for the whole systemd unit.
  */
 const COPIED_OUTPUT = { bytes: 2 ** 20, perMs: 60_000 }
 const LINE_OVERHEAD_BYTES = 64
@@ -72,8 +80,8 @@ const NOT_COPIED =
   'a service is writing too much output; some lines are omitted from this log, but "muster logs" still shows them'
 
 /**
- * Starts the configured services and adopts those that already run. If the agent's start
- * fails later, stops the started services. The adopted services keep running.
+ * Starts the configured services, and adopts those that are already running. If the agent's startup
+ * fails later, the newly started services are stopped, but the adopted ones keep running.
  */
 export async function startServices(
   config: AgentConfig,
@@ -90,7 +98,7 @@ export async function startServices(
   const { state_dir, run_dir, docker } = config
   const paths = { stateDir: join(state_dir, 'services'), runDir: run_dir, dockerSocket: docker.socket }
   const log = logWithSentences(componentLog(deps.log, 'supervisor'))
-  const beforeStart = () => firewall?.update() // a port is closed before its process listens
+  const beforeStart = () => firewall?.update() // firewall the port before the process listens on it
   const supervisor = await startSupervisor(paths, { ...deps, log, beforeStart }, signal)
   if (firewall)
     firewall.sources.services = () => [
@@ -99,8 +107,8 @@ export async function startServices(
     ]
   scope.defer(() => supervisor.detach())
   scope.defer(async () => {
-    // Only has an effect after a failed start. Otherwise, `Agent` has stopped or detached the
-    // services.
+    // This only matters after a failed startup. In a normal shutdown, `Agent` has already stopped or
+    // detached the services.
     if (!startupAbort.keepsServices) await stopOrKill(supervisor, { keepAdopted: true }, forceStop)
   })
   const quota = new Quota(deps.clock, COPIED_OUTPUT, (service, count) =>
@@ -115,7 +123,7 @@ export async function startServices(
   supervisor.onOutput('configuration', print)
   await supervisor.setServices('configuration', config.services)
   if (config.balancer === undefined) {
-    // Stops the HAProxy of an earlier configuration.
+    // Stop any HAProxy that is left over from an earlier configuration.
     supervisor.onOutput('balancer', print)
     await supervisor.setServices('balancer', [])
   }
@@ -126,7 +134,10 @@ export async function startServices(
   return supervisor
 }
 
-/** Stops services, after a drain if there is a `drainer`. An abort of `forceStop` kills them. */
+/**
+ * Stops the selected services, and drains them first if a `drainer` is given. If `forceStop` aborts,
+ * the services are killed.
+ */
 async function stopOrKill(
   supervisor: Supervisor,
   chosen: {
@@ -158,8 +169,8 @@ interface HostServicesDeps extends Omit<Deps, 'random'> {
 }
 
 /**
- * The maximum time that a service waits for its pool's disruption budget. It is shorter than systemd's
- * stop timeout.
+ * The maximum time that a service waits for its pool's disruption budget, which is kept shorter than
+ * systemd's stop timeout.
  */
 const BUDGET_WAIT_MS = 60_000
 
@@ -171,13 +182,15 @@ export function budgetWaitMsOf(drainMsMax = Number.POSITIVE_INFINITY): number {
   return Math.min(BUDGET_WAIT_MS, drainMsMax / 2)
 }
 
-/** Manages this host's configured services. Balancers drain a service before it is stopped. */
+/**
+ * Manages this host's configured services. The load balancers drain each service before it is stopped.
+ */
 export class HostServices {
   readonly #deps: HostServicesDeps
   readonly #leavingServices: LeavingServices
   /**
-   * Additional drains, for example from registries. They run in parallel with the drain on the cluster's
-   * balancers.
+   * Additional drains, such as those for service registries. They run in parallel with the drain on the
+   * cluster's load balancers.
    */
   readonly #otherDrains: Drainer['drain'][] = []
   readonly #drainer: Drainer = {
@@ -189,11 +202,11 @@ export class HostServices {
   }
   readonly #restarts: Restarts
   /**
-   * The automatic rollback of the last change that replaced working services. It undoes that change if a new
+   * Watches the last change that replaced working services, and rolls that change back if a new
    * instance fails.
    */
   #rollback: AutomaticRollback | undefined
-  /** The time at which all drains must end. Undefined until the agent begins to stop. */
+  /** The deadline for all drains, or undefined until the agent begins to stop. */
   #drainsEndAtMs: number | undefined
 
   constructor(deps: HostServicesDeps) {
@@ -222,7 +235,7 @@ export class HostServices {
     return [...alerts, { code: 'change-waits', outdated: blocked.outdated, unready }]
   }
 
-  /** Returns what a new configuration would change. */
+  /** Describes how the services would change if `next` were applied. */
   preview(next: readonly ServiceSpec[]): Pick<PlanReport, 'services' | 'newInstances'> {
     const { supervisor } = this.#deps
     const changes = supervisor.preview('configuration', next)
@@ -246,8 +259,8 @@ export class HostServices {
   }
 
   /**
-   * Describes the changes of the setting `scale`. The supervisor's preview omits them, because they
-   * replace no instance.
+   * Describes changes to the `scale` setting. The supervisor's preview omits these changes, because
+   * they don't replace any instance.
    */
   #scaleChanges(next: readonly ServiceSpec[]): string[] {
     const { supervisor, overrides } = this.#deps
@@ -267,11 +280,11 @@ export class HostServices {
   }
 
   /**
-   * Applies a new configuration. The services change in the background, in the order that
-   * `supervisor/steps.ts` describes.
-   * @param undo is called if a new instance fails, but only if the change replaces or removes a working
-   *   service
-   * @throws StateDirError, TagsTooLargeError. Then nothing has changed
+   * Applies a new list of services. They are updated in the background, in the order described in
+   * `supervisor/steps.ts`.
+   * @param undo Called if a new instance fails, but only if the change replaces or removes a working
+   *   service.
+   * @throws StateDirError or TagsTooLargeError, in which case nothing has changed.
    */
   change(
     next: readonly ServiceSpec[],
@@ -283,7 +296,7 @@ export class HostServices {
     this.#deps.tags.configure(next)
     this.#forgetDrains()
     const changes = this.#deps.supervisor.preview('configuration', next)
-    for (const { name } of changes) this.#deps.supervisor.hurry(name) // they have the old version
+    for (const { name } of changes) this.#deps.supervisor.hurry(name) // end the old version's grace periods
     this.#restarts.configure(
       next,
       changes.map(({ name }) => name),
@@ -291,14 +304,14 @@ export class HostServices {
     this.#setServices(next)
   }
 
-  /** True while the last change can still be undone. */
+  /** True while the last change may still be rolled back automatically. */
   get mayRollBack(): boolean {
     return this.#rollback?.isWatching === true
   }
 
   /**
-   * The current settings of the services. They can differ from the last `change`, because a restart
-   * reads `env_file` again.
+   * The services' current settings. They can differ from those passed to the last `change`, because a
+   * restart reads `env_file` again.
    */
   get wanted(): readonly ServiceSpec[] {
     return this.#deps.supervisor.wanted('configuration')
@@ -323,8 +336,9 @@ export class HostServices {
   }
 
   /**
-   * Deletes the records of finished drains. Each record has the count of failed requests at the drain's
-   * start. With an old count, the next rollout would report failures from before that rollout.
+   * Deletes the records of finished drains. Each record holds the number of failed requests at the
+   * start of its drain, so a stale record would make the next rollout report failures that happened
+   * before it began.
    */
   #forgetDrains(): void {
     const { courses } = this.#leavingServices
@@ -345,15 +359,18 @@ export class HostServices {
       )
   }
 
-  /** Checks that `change` can apply `next`. @throws StateDirError, TagsTooLargeError */
+  /**
+   * Throws if `change` couldn't apply `next`.
+   * @throws StateDirError, TagsTooLargeError
+   */
   assertApplicable(next: readonly ServiceSpec[], ownTags: Readonly<Record<string, string>>): void {
     this.#deps.supervisor.assertPathsValid(next)
     assertTagsFit(ownTags, next)
   }
 
   /**
-   * Reads the service's `env_file` again, and begins to replace the running instance. If the service is
-   * still waiting for the disruption budget, a second call replaces it at once.
+   * Rereads the service's `env_file`, and starts replacing its running instances. If the service is
+   * still waiting for the disruption budget, a second call replaces it immediately.
    * @throws NotFoundError, RefusedError
    */
   restart(service: string, actor = 'operator'): void {
@@ -366,13 +383,14 @@ export class HostServices {
     this.#readEnvFiles(service)
     eventLog.append({ kind: 'command', actor, command: shell`restart ${service}`, outcome: 'begun' })
     this.#forgetDrains()
-    if (!this.mayRollBack) this.#rollback = undefined // its failure is not that of this restart
-    for (const name of names) supervisor.restart(name) // one after the other
+    // Don't report an earlier change's failure for this restart.
+    if (!this.mayRollBack) this.#rollback = undefined
+    for (const name of names) supervisor.restart(name) // the supervisor restarts them one at a time
     const spec = this.#specOf(service)
     if (spec !== undefined) this.#restarts.restart(spec)
   }
 
-  /** Reads the service's `env_file` again, for the next instances. */
+  /** Rereads the service's `env_file`, so that new instances get its current values. */
   #readEnvFiles(service: string): void {
     const { supervisor } = this.#deps
     const instances = this.#instancesOf(service)
@@ -386,8 +404,8 @@ export class HostServices {
   }
 
   /**
-   * True if a restart stops the old replica before it starts the new one. The cluster then has one replica
-   * less for a moment.
+   * Returns true if a restart stops the old replica before it starts the new one, which briefly leaves
+   * the cluster one replica short.
    */
   stopsFirst(service: string): boolean {
     const spec = this.#specOf(service)
@@ -395,8 +413,8 @@ export class HostServices {
   }
 
   /**
-   * Restarts all configured services, one by one. If the agent ends meanwhile, the next agent continues
-   * the restarts.
+   * Restarts all configured services, one by one. If the agent exits in the meantime, the next agent
+   * continues the restarts.
    */
   restartAll(): void {
     const { supervisor } = this.#deps
@@ -405,7 +423,7 @@ export class HostServices {
   }
 
   /**
-   * Returns the progress of a service's last change.
+   * Returns the progress of the most recent change to a service.
    * @throws NotFoundError
    */
   rollout(service: string): Promise<RolloutReport> {
@@ -414,7 +432,10 @@ export class HostServices {
       : this.#rolloutNow(service)
   }
 
-  /** Counts the uploads and downloads that an application's replaced instances are still serving, or have cut off. */
+  /**
+   * Counts the uploads and downloads that an application's old instances are still serving, and those
+   * that were cut off.
+   */
   async countOldTransfers(application: string): Promise<OldTransfers> {
     const { supervisor, serf } = this.#deps
     const counts = supervisor.services().flatMap(({ spec, difference, instance, endpoint }) =>
@@ -463,7 +484,8 @@ export class HostServices {
         isTried: this.#deps.applications.isTried(service),
       })
     }
-    // A failure comes first, because the other replicas wait for it. No balancer is asked while one is not ready.
+    // Look at failed replicas first, because the others are waiting for them. Stopping at the first
+    // replica that isn't ready also avoids querying the load balancers.
     const rankOf = (name: string) =>
       Math.max(...all.filter(status => status.name === name).map(urgencyOf))
     const [first = service, ...others] = [...new Set(all.map(({ name }) => name))].sort(
@@ -483,7 +505,10 @@ export class HostServices {
     return this.wanted.find(({ name }) => name === service)
   }
 
-  /** Returns the names of a service's instances: `web`, `web.2` …  @throws NotFoundError */
+  /**
+   * Returns the names of a service's instances, such as `web` and `web.2`.
+   * @throws NotFoundError
+   */
   #namesOf(service: string): string[] {
     return [...new Set(this.#instancesOf(service).map(({ name }) => name))]
   }
@@ -499,30 +524,31 @@ export class HostServices {
   }
 
   /**
-   * Adds a drain that each planned stop must also wait for. Use it if a service also gets requests from
-   * outside the cluster's balancers, for example through a registry.
+   * Adds a drain that every planned stop must also wait for. Use this if a service gets requests that
+   * bypass the cluster's load balancers, for example through a service registry.
    */
   addDrain(drain: Drainer['drain']): void {
     this.#otherDrains.push(drain)
   }
 
   /**
-   * Allows the supervisor to also replace services that are in traffic. The supervisor drains these
-   * services first.
+   * Allows the supervisor to replace services that are in rotation. The supervisor drains them first.
    */
   allowReplacing(): void {
     this.#deps.supervisor.setDrainer(this.#drainer)
   }
 
   /**
-   * Stops all configured services, the databases last, and never starts them again. HAProxy keeps
-   * running, because it belongs to the balancer.
-   * @param options.drain false: drains nothing, and aborts drains in progress
-   * @param options.forceStop when aborted, all services are killed
-   * @param options.drainMsMax the time limit for all drains. The caller enforces it. This method only
-   *   plans with it, so that a wait for the disruption budget leaves time for the drain
-   * @param options.sinceMs when the agent began to stop. `drainMsMax` counts from then. Default: now
-   * @param options.beforeDatabases runs when only the databases are left, which other hosts may still use
+   * Stops all configured services for good, with the databases last. HAProxy keeps running, because it
+   * belongs to the load balancer.
+   * @param options.drain If false, nothing is drained and any drains in progress are aborted.
+   * @param options.forceStop When this aborts, all services are killed.
+   * @param options.drainMsMax The time limit for all drains, which the caller enforces. This method
+   *   only uses it to make sure that waiting for the disruption budget leaves time for the drain.
+   * @param options.sinceMs When the agent began to stop, which defaults to now. `drainMsMax` is
+   *   measured from this time.
+   * @param options.beforeDatabases Called when only the databases are still running, because other
+   *   hosts may still be using them.
    */
   async stopAll({
     drain,
@@ -554,14 +580,17 @@ export class HostServices {
   }
 }
 
-/** True if a replica is done, or in the second half of its trial. */
+/**
+ * Returns true if a replica's rollout is done, or if it has no readiness check and has kept running for
+ * at least half of its startup period.
+ */
 function hasStarted({ state, why }: RolloutReport): boolean {
   return state === 'done' || why.code === 'rollout-running'
 }
 
 /**
- * Ranks an instance for the report of a rollout: 3 if it has failed, 2 if it is not ready, 1 if it is
- * outdated, else 0.
+ * Ranks an instance by how much it matters to a rollout report: 3 if it failed, 2 if it isn't ready, 1
+ * if it is outdated, and 0 otherwise.
  */
 function urgencyOf({ difference, failure, successorProblem, state }: ServiceStatus): number {
   if (successorProblem !== undefined || (difference === undefined && failure !== undefined)) return 3
@@ -597,25 +626,25 @@ function replacementText(next: ServiceSpec): string {
 }
 
 /**
- * The maximum wait for a balancer if this node has a join list. It is long, because all agents may have
- * restarted at once.
+ * How long to wait for a load balancer if this node has a join list. The wait is long, because all
+ * agents may have restarted at once.
  */
 const JOIN_WAIT_MS = 20_000
 /**
- * The maximum wait for a balancer if this node has no join list. Other members may still join this
- * node.
+ * How long to wait for a load balancer if this node has no join list. A short wait is still useful,
+ * because other members may contact this node.
  */
 const NO_JOIN_WAIT_MS = 3_000
 /**
- * The extra wait after a balancer was found, so that the rest of the cluster can join. All members must
- * know the balancer that decides which service may stop first.
+ * The extra wait after a load balancer is found, which lets the rest of the cluster join. All members
+ * must know the load balancer that decides which service may stop first.
  */
 const SETTLE_MS = 3_000
 
 /**
- * Allows the supervisor to replace or stop the outdated services of an earlier agent. First waits until
- * the new services have started. If adopted services are in traffic, also waits some seconds for a
- * balancer to appear in the cluster, because that balancer must drain them.
+ * Allows the supervisor to replace or stop the outdated services of a previous agent, once the new
+ * services have started. If any adopted service is in rotation, also waits several seconds for a load
+ * balancer to appear in the cluster, because the load balancer has to drain that service.
  */
 export function replaceOutdated(
   { join }: AgentConfig['cluster'],
@@ -634,8 +663,8 @@ export function replaceOutdated(
 }
 
 /**
- * Waits up to `waitMs` until this node knows another member and a balancer. If it finds them, waits
- * `SETTLE_MS` more. Never throws.
+ * Waits up to `waitMs` until this node knows at least one other member and a load balancer. If it finds
+ * them, waits another `SETTLE_MS`. Never throws.
  */
 async function untilClusterIsBack(
   { serf, clock }: Pick<HostServicesDeps, 'serf' | 'clock'>,

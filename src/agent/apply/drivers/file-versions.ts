@@ -1,9 +1,15 @@
 import { stat } from 'node:fs/promises'
 
-/** Maps the path of a file to its version: inode, size and time, or `missing`. */
+/**
+ * Maps each file's path to its version. A version is a string made of the inode, size and modification
+ * time, or `missing` if the file doesn't exist.
+ */
 export type FileVersions = ReadonlyMap<string, string>
 
-/** Maps each path to a text that changes when the file changes, or to `missing`. */
+/**
+ * Returns a version string for each path, which changes whenever the file does. The version is
+ * `missing` if the file can't be found.
+ */
 export async function readVersions(paths: readonly string[]): Promise<FileVersions> {
   const versions = new Map<string, string>()
   for (const path of paths) {

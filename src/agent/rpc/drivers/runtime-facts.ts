@@ -1,9 +1,14 @@
 import { arch, availableParallelism, platform } from 'node:os'
 
-/** Maps architectures of Node.js to Go's names, which programs expect in `serf info`. */
+/**
+ * Maps Node.js architecture names to the Go names that programs expect in the output of `serf info`.
+ */
 const GO_NAMES: Readonly<Record<string, string>> = { x64: 'amd64', ia32: '386' }
 
-/** Returns the section `runtime` of `serf info`. `goroutines` counts open resources. */
+/**
+ * Returns the `runtime` section of `serf info`. Node.js has no goroutines, so `goroutines` is the
+ * number of active resources.
+ */
 export function runtimeFacts(): Record<string, string> {
   const cpus = String(availableParallelism())
   return {
