@@ -1,41 +1,46 @@
 import { Histogram } from './histogram.ts'
 import { type Kind, KINDS } from './kinds.ts'
 
-/** The counts of one kind of request, or of all kinds together. */
+/** The statistics for one kind of request, or for all kinds together. */
 export interface KindStats {
   readonly sent: number
   readonly good: number
-  /** Requests without a good response, except for the unknown ones. */
+  /** The number of requests that didn't get a good response, excluding those counted as `unknown`. */
   readonly lost: number
-  /** Requests in flight at a kill that may or may not have run. Never more than `atKills`. */
+  /**
+   * The number of requests that were in flight when a server was killed, and may or may not have been
+   * executed. Never more than `atKills`.
+   */
   readonly unknown: number
   /**
-   * POSTs that ran more than once (known after `reconcile`), and WebSocket messages with two
-   * echoes.
+   * The number of POSTs that were executed more than once (only known after `reconcile`), plus the
+   * WebSocket messages that were echoed twice.
    */
   readonly doubled: number
   /**
-   * Requests that may have been at a server while it was killed: the limit for `unknown`.
-   * Requests that another server has answered do not count.
+   * The number of requests that may have been on a server when it was killed, which is the upper limit
+   * for `unknown`. Requests to which another server responded aren't counted.
    */
   readonly atKills: number
   readonly latencies: { readonly p50Ms: number; readonly p99Ms: number; readonly maxMs: number }
 }
 
 /**
- * The counts of the requests that were *sent* during one act. docs/reference/prove.md explains the
- * terms.
+ * The statistics for the requests that were *sent* during one act (a named phase of a run). The terms
+ * are explained in docs/reference/prove.md.
  */
 export interface ActStats extends KindStats {
   readonly name: string
   readonly posts: number
-  /** The POSTs among `atKills`. */
+  /** How many of the requests in `atKills` were POSTs. */
   readonly postsAtKills: number
-  /** The counts of each kind that was sent in the act. */
+  /** The statistics for each kind of request that was sent during the act. */
   readonly kinds: Readonly<Partial<Record<Kind, KindStats>>>
 }
 
-/** The counts for one kind of request in one act. `KindStats` explains them. */
+/**
+ * The running totals for one kind of request in one act. See `KindStats` for the meaning of the fields.
+ */
 export interface Counts {
   readonly histogram: Histogram
   sent: number
@@ -56,7 +61,10 @@ export interface Act {
   readonly counts: Readonly<Record<Kind, Counts>>
 }
 
-/** Begins an act without requests. @param firstSequence the number of its first request */
+/**
+ * Creates an act that has no requests yet.
+ * @param firstSequence the sequence number of the act's first request
+ */
 export function newAct(name: string, firstSequence: number): Act {
   const counts = Object.fromEntries(KINDS.map(kind => [kind, newCounts()])) as Record<Kind, Counts>
   return { name, firstSequence, counts }
@@ -66,14 +74,14 @@ function newCounts(): Counts {
   return { histogram: new Histogram(), sent: 0, good: 0, lost: 0, unknown: 0, doubled: 0, atKills: 0 }
 }
 
-/** Adds `counts` to `total`, which changes. */
+/** Adds `counts` to `total`, modifying `total` in place. */
 export function addCounts(total: Counts, counts: Counts): void {
   for (const key of ['sent', 'good', 'lost', 'unknown', 'doubled', 'atKills'] as const)
     total[key] += counts[key]
   total.histogram.add(counts.histogram)
 }
 
-/** Returns the statistics of an act: the sum, and each kind of request that was sent. */
+/** Returns the statistics of an act, both in total and for each kind of request that was sent. */
 export function statsOf({ name, counts }: Act): ActStats {
   const sum = newCounts()
   for (const kind of KINDS) addCounts(sum, counts[kind])

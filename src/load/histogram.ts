@@ -1,4 +1,7 @@
-/** Each bucket is 4 % wider than the previous one, so a quantile is wrong by at most 2 %. */
+/**
+ * Each bucket is 4 % wider than the previous one. A quantile is reported as its bucket's upper bound,
+ * so it is at most 4 % too high.
+ */
 const GROWTH = 1.04
 /** Covers 0.01 ms to about 20 minutes. Longer latencies are counted in the last bucket. */
 const BUCKETS = 480

@@ -1,8 +1,9 @@
 /**
- * load: sends requests while something else runs, and records the result of each request. The
- * rate is fixed (open loop), so a stall shows as latency and not as fewer requests. Each request
- * has an id. Servers write the ids that they execute into ledgers, which show the requests that
- * ran twice.
+ * Generates load while something else is being tested, and records the result of each request.
+ *
+ * Requests are sent at a fixed rate (open loop), so that a stall shows up as latency rather than as
+ * fewer requests. Each request has an ID, which the server that executes it writes to a ledger. The
+ * ledgers then reveal which requests were executed twice.
  */
 export { collectExecuted } from './drivers/collect-executed.ts'
 export { type Load, startLoad } from './drivers/load.ts'

@@ -1,11 +1,11 @@
 /**
- * The kinds of requests. Each has its own rate and its own counts.
+ * The kinds of requests. Each kind has its own rate and statistics.
  * - `close`: a GET over a new connection.
- * - `keep-alive`: a GET over a kept connection.
- * - `post`: a POST with an id. Every second one uses a kept connection.
- * - `browser`: a POST over a kept connection. If that closes without a response, the client sends
- *   the POST again, as browsers and curl do.
- * - `websocket`: a message whose echo must come back once and in order.
+ * - `keep-alive`: a GET over a keep-alive connection.
+ * - `post`: a POST with an ID. Every other one uses a keep-alive connection.
+ * - `browser`: a POST over a keep-alive connection. If the connection closes without a response, the
+ *   client retries the POST, as browsers and curl do.
+ * - `websocket`: a message that must be echoed exactly once, and in order.
  */
 export const KINDS = ['close', 'keep-alive', 'post', 'browser', 'websocket'] as const
 export type Kind = (typeof KINDS)[number]

@@ -1,21 +1,21 @@
 import { Histogram } from './histogram.ts'
 
 /**
- * Timers are often late by this much, for example because of garbage collection. This is no
- * stall.
+ * Timer delays up to this length don't count as stalls, because they are common, for example due to
+ * garbage collection.
  */
 const NORMAL_DELAY_MS = 5
 
-/** How late the timer of this process was: the 99th percentile and the maximum. */
+/** How late this process's timer fired, as the 99th percentile and the maximum. */
 export interface ProcessLag {
   readonly p99Ms: number
   readonly maxMs: number
 }
 
 /**
- * Measures stalls of this process. While it stalls, responses wait for it and look slow although
- * they are not. A timer calls `tick` at a fixed interval, so the delay of a tick is the length
- * of the stall.
+ * Measures how long this process stalls. Responses that arrive during a stall look slower than they
+ * are, because they have to wait for the process. A timer calls `tick` at a fixed interval, so the
+ * delay of each tick is the length of the stall.
  */
 export class LagMeter {
   readonly #histogram = new Histogram()

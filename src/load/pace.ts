@@ -1,33 +1,34 @@
 /**
- * After a stall of this process, at most the requests of this time are sent late, to avoid a
- * burst.
+ * After this process stalls, it catches up on at most this many milliseconds' worth of requests, to
+ * avoid a large burst.
  */
 const CATCH_UP_MS_MAX = 1000
 
 /**
- * Tells how many requests are due at a fixed rate, whether earlier ones were answered or not
- * (open loop).
+ * Computes how many requests are due at a fixed rate, regardless of whether earlier requests got a
+ * response (open loop).
  */
 export class Pace {
   readonly #perMs: number
   #lastMs: number
-  /** Requests that are due and not sent, with a fraction. */
+  /** The number of requests that are due but haven't been sent. It can be fractional. */
   #due = 0
 
-  /** @param ratePerSecond more than 0 */
+  /** @param ratePerSecond must be greater than 0 */
   constructor(ratePerSecond: number, nowMs: number) {
     this.#perMs = ratePerSecond / 1000
     this.#lastMs = nowMs
   }
 
   /**
-   * Returns how many requests to send now.
-   * @param factor multiplies the rate since the last call
+   * Returns how many requests to send now, and counts them as sent.
+   * @param factor a multiplier for the rate, applied to the time since the previous call
    */
   take(nowMs: number, factor = 1): number {
     this.#due += Math.min(CATCH_UP_MS_MAX, Math.max(0, nowMs - this.#lastMs)) * this.#perMs * factor
     this.#lastMs = nowMs
-    const count = Math.floor(this.#due + 1e-9) // the sum of fractions can be slightly below a whole number
+    // The epsilon is needed because rounding errors can leave the sum slightly below a whole number.
+    const count = Math.floor(this.#due + 1e-9)
     this.#due -= count
     return count
   }

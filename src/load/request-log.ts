@@ -4,7 +4,7 @@ import { isPost, type Kind, KINDS } from './kinds.ts'
 
 /** The result of a request, as the client sees it. */
 export type Outcome =
-  /** The response was correct. `server` is the name that the server gives itself. */
+  /** The response was correct. `server` is the name that the server sent in its response. */
   | { readonly kind: 'good'; readonly server: string | undefined }
   /**
    * There was no correct response. `mayHaveRun` is true if a server may have executed the request:
@@ -16,43 +16,46 @@ export type Outcome =
       readonly error: string
       readonly mayHaveRun: boolean
       readonly server?: string | undefined
-      /** Only for a WebSocket message: the id of the request that has opened its connection. */
+      /** For a WebSocket message, the ID of the request that opened its connection. */
       readonly socketId?: string
-      /** This process was at its own limit, so the site has never seen the request. */
+      /**
+       * True if the request was never sent, because this process ran into one of its own resource
+       * limits.
+       */
       readonly isUnsent?: boolean
     }
 
 export type BadOutcome = Extract<Outcome, { readonly kind: 'bad' }>
 
-/** A request without a good response. The names are those of the JSON output. */
+/** A request that didn't get a good response. The field names are part of the JSON output. */
 export interface Failure {
   readonly id: string
   readonly kind: Kind
   /** The act in which the request was sent. */
   readonly act: string
-  /** Time of sending, on the monotonic clock. */
+  /** When the request was sent, on the monotonic clock. */
   readonly sentAtMs: number
   readonly tookMs: number
-  /** The error. */
+  /** A description of the error. */
   readonly what: string
   readonly countedAs: 'lost' | 'unknown'
   readonly server: string | undefined
   /** The type of connection, for example `kept connection`. */
   readonly how: string
-  /** Only for a WebSocket message: the id of the request that has opened its connection. */
+  /** For a WebSocket message, the ID of the request that opened its connection. */
   readonly socketId: string | undefined
 }
 
-/** The counts of a whole run. */
+/** The statistics for a whole run. */
 export interface LoadStats extends ActStats {
   readonly inFlight: number
   /** Requests that this process could not send. They are neither `sent` nor `lost`. */
   readonly unsent: number
-  /** The part of `lost` that was on a hung server (known after `recordHeld`). */
+  /** How many of the `lost` requests were stuck on a hung server. Only known after `recordHeld`. */
   readonly held: number
   /** Good responses in the last complete second. */
   readonly perSecond: number
-  /** Good responses for each server, by the name that the server gives itself. */
+  /** The number of good responses from each server, keyed by the name that the server sent. */
   readonly byServer: Readonly<Record<string, number>>
   readonly acts: readonly ActStats[]
   /**
@@ -62,11 +65,11 @@ export interface LoadStats extends ActStats {
   readonly failures: readonly Failure[]
   /** The number of responses that took longer than `SLOW_MS`. */
   readonly slow: number
-  /** The slow responses that were mostly delayed by this process itself. */
+  /** How many of the `slow` responses were delayed mainly by stalls in this process. */
   readonly slowOwn: number
   /**
-   * POSTs with a good response that are in no ledger (known after `reconcile`). They count as
-   * lost.
+   * The number of POSTs that got a good response but appear in no ledger. They count as lost. Only
+   * known after `reconcile`.
    */
   readonly unexecuted: number
 }
@@ -79,17 +82,20 @@ export interface Reconciliation {
   readonly unexecuted: readonly string[]
 }
 
-/** A response that takes longer is slow. */
+/** A response that takes longer than this counts as slow. */
 export const SLOW_MS = 100
-/** Enough failures to see a pattern. */
+/** The maximum number of lost requests to list in the statistics. This is enough to see a pattern. */
 const LOST_LISTED_MAX = 50
-/** Limit for the lost and for the unknown requests that are kept. No killed or hung server has more in flight. */
+/**
+ * The maximum number of lost requests, and of unknown requests, for which details are kept. A killed or
+ * hung server never has more requests than this in flight.
+ */
 const FAILURES_MAX = 5000
-/** Limit for server names, since servers can send any name. */
+/** The maximum number of server names to track. A limit is needed because servers can send any name. */
 const SERVERS_MAX = 1024
-/** Limit for acts. Requests of further acts count for the last one. */
+/** The maximum number of acts. Once it is reached, all further requests count toward the last act. */
 const ACTS_MAX = 1000
-/** Limit for the name of an act, which can come from a script. */
+/** The maximum length of an act's name, which may come from a script. */
 const NAME_LENGTH_MAX = 100
 
 interface InFlight {
@@ -99,20 +105,20 @@ interface InFlight {
   /** The server at the other end of the connection. Undefined if it is unknown. */
   readonly server: string | undefined
   /**
-   * The killed servers that may have had the request. An entry is undefined if the kill had no
-   * server name.
+   * The names of the killed servers that the request may have reached. An entry is undefined if the
+   * kill didn't name a server.
    */
   readonly killed: (string | undefined)[]
 }
 
 /**
- * Records the requests of one run. It does no I/O: time is an argument. Every sent request ends
- * as good, lost or unknown, and belongs to the act in which it was sent.
+ * Records the requests of one run. It does no I/O, and takes the time as an argument. Every request
+ * that is sent ends up as good, lost or unknown, and belongs to the act in which it was sent.
  *
- * A kill explains only failures of requests that a proxy must not retry. These are POSTs, since
- * their server is not known, and WebSocket messages to the killed server or over a connection
- * that is just being opened. A failed GET is always lost, because the proxy could have retried
- * it.
+ * If a request fails during a kill, it counts as unknown rather than lost only if a proxy isn't allowed
+ * to retry it. That applies to all POSTs, because their server isn't known, and to WebSocket messages
+ * whose connection goes to the killed server or is still being opened. A failed GET always counts as
+ * lost, because the proxy could have retried it.
  */
 export class RequestLog {
   readonly #run: string
@@ -121,11 +127,15 @@ export class RequestLog {
   readonly #byServer = new Map<string, { good: number; lastAtMs: number }>()
   readonly #failures: Record<Failure['countedAs'], Failure[]> = { lost: [], unknown: [] }
   /**
-   * For each request: the number of its kind, from 1, if it was a POST with a good response, otherwise 0.
-   * A Map is too small for long runs.
+   * Marks the POSTs that got a good response, indexed by sequence number. The value is the index of the
+   * request's kind in `KINDS` plus 1, or 0 for any other request. A typed array is used because a Map
+   * can't hold enough entries for a long run.
    */
   #goodPosts = new Uint8Array(4096)
-  /** The servers that are being killed now. Undefined: a kill without a server name. */
+  /**
+   * The names of the servers that are currently being killed. An entry is undefined if the kill didn't
+   * name a server.
+   */
   readonly #killing: (string | undefined)[] = []
   #nextSequence = 0
   /** The good responses in the current second, and in the second before it. */
@@ -137,9 +147,9 @@ export class RequestLog {
   #held = 0
 
   /**
-   * @param run prefix for all ids of this run, so that several runs can use the same server
-   * ledgers
-   * @param act name of the first act
+   * @param run the prefix for all request IDs of this run, so that several runs can share the same
+   *   server ledgers
+   * @param act the name of the first act
    */
   constructor(run: string, act = 'start') {
     this.#run = run
@@ -153,10 +163,10 @@ export class RequestLog {
   }
 
   /**
-   * Call this before a server is killed or frozen. Requests that are in flight there now, or are
-   * sent before `killEnds`, can end as unknown.
-   * @param server the name that the server gives itself. Without it, messages on open WebSockets
-   * are lost
+   * Marks the start of a kill. Call this before a server is killed or frozen. Requests that are in
+   * flight now, or that are sent before `killEnds`, may then be counted as unknown instead of lost.
+   * @param server the name that the server sends in its responses. Without it, failed messages on open
+   *   WebSockets count as lost.
    */
   killBegins(server?: string): void {
     this.#killing.push(server)
@@ -165,8 +175,9 @@ export class RequestLog {
   }
 
   /**
-   * Call this when the killed server is gone. Requests that are sent from now on cannot end as
-   * unknown. Without a server name, this ends the kill that began first.
+   * Marks the end of a kill. Call this once the killed server is gone. Requests that are sent from now
+   * on can no longer be counted as unknown. Without a server name, the oldest kill in progress is
+   * ended.
    */
   killEnds(server?: string): void {
     const index = server === undefined ? 0 : this.#killing.indexOf(server)
@@ -177,17 +188,16 @@ export class RequestLog {
     this.#killing.splice(index, 1)
   }
 
-  /** The number of kills that have begun and not ended. */
+  /** The number of kills in progress, for which `killBegins` has been called but `killEnds` hasn't. */
   get kills(): number {
     return this.#killing.length
   }
 
   /**
    * Records a request that is being sent.
-   * @param server only for WebSocket messages: the server of the connection
-   * @param atKill only for WebSocket messages: the connection was open when its server was
-   * killed
-   * @returns the request's sequence number. `idOf` turns it into an id
+   * @param server for a WebSocket message, the server at the other end of the connection
+   * @param atKill for a WebSocket message, true if the connection was open when its server was killed
+   * @returns the request's sequence number, which `idOf` converts to an ID
    */
   start(kind: Kind, nowMs: number, server?: string, atKill = false): number {
     const sequence = this.#nextSequence++
@@ -200,7 +210,7 @@ export class RequestLog {
     return sequence
   }
 
-  /** @returns undefined if the request has ended */
+  /** Returns when a request was sent, or undefined if it has already finished. */
   sentAtMs(sequence: number): number | undefined {
     return this.#inFlight.get(sequence)?.sentAtMs
   }
@@ -210,9 +220,10 @@ export class RequestLog {
   }
 
   /**
-   * Records the end of a request. A second end is ignored, for example an error after an abort.
-   * @param details `connection`: the type of connection; `stalledMs`: how long this process
-   * stalled meanwhile
+   * Records the outcome of a request. Further calls for the same request, such as for an error after an
+   * abort, are ignored.
+   * @param details `connection` describes the type of connection, and `stalledMs` is how long this
+   *   process stalled while the request was in flight
    */
   finish(
     sequence: number,
@@ -260,16 +271,16 @@ export class RequestLog {
     this.#actOf(sequence).counts.websocket.doubled++
   }
 
-  /** Returns the time of the last good response by `server`. */
+  /** Returns the time of the last good response from `server`, or undefined if there was none. */
   lastServedMs(server: string): number | undefined {
     return this.#byServer.get(server)?.lastAtMs
   }
 
   /**
-   * Compares the ids that servers have executed with the sent requests. Call it once at the end,
-   * with the ids of all servers. Ids of other runs are ignored.
-   * @param isComplete false if a ledger is missing. Then a POST that is in no ledger may still
-   * have run
+   * Compares the IDs of the requests that servers executed with the requests that were sent. Call this
+   * once at the end of the run, with the IDs from all servers. IDs from other runs are ignored.
+   * @param isComplete false if a ledger is missing, in which case a POST that appears in no ledger may
+   *   still have been executed
    */
   reconcile(executed: Iterable<string>, isComplete = true): Reconciliation {
     const executions = this.#countExecutions(executed)
@@ -293,8 +304,10 @@ export class RequestLog {
   }
 
   /**
-   * Finds the lost requests that were on a hung server. Call it at the end.
-   * @param ids the requests that the server has held. The id of a WebSocket stands for its messages
+   * Counts the lost requests that were stuck on a hung server as `held`, and removes them from the list
+   * of failures. Call this at the end of the run.
+   * @param ids the IDs of the requests that the server held. The ID of a WebSocket covers all of its
+   *   messages.
    */
   recordHeld(ids: Iterable<string>): void {
     const held = new Set(ids)
@@ -347,7 +360,7 @@ export class RequestLog {
 
   #markGoodPost(sequence: number, kind: Kind): void {
     if (sequence >= this.#goodPosts.length) {
-      // A typed array cannot grow.
+      // A typed array can't grow, so copy it into a larger one.
       const larger = new Uint8Array(Math.max(sequence + 1, this.#goodPosts.length * 2))
       larger.set(this.#goodPosts)
       this.#goodPosts = larger
@@ -380,8 +393,8 @@ export class RequestLog {
 }
 
 /**
- * True if the killed server may have had the request. This holds for every POST, and for a
- * WebSocket message if its connection leads to this server or is still being opened.
+ * Returns true if a request may have reached the killed server. That is the case for every POST, and
+ * for a WebSocket message whose connection goes to that server or is still being opened.
  */
 function mayHaveReached({ kind, server }: InFlight, killed: string | undefined): boolean {
   if (isPost(kind)) return true
@@ -394,8 +407,8 @@ function markKilled(request: InFlight, killed: string | undefined): void {
 }
 
 /**
- * True if the request was in flight at a kill, but the response came from a server that was not
- * killed.
+ * Returns true if the request was in flight during a kill, but its response came from a server that
+ * wasn't killed.
  */
 function wasAnsweredElsewhere({ killed }: InFlight, server: string | undefined): boolean {
   if (killed.length === 0 || server === undefined) return false

@@ -6,7 +6,7 @@ import { findObjections, lagWarning } from './verdict.ts'
 test('a stall of the prover is measured during and after it, and normal delays do not count', () => {
   const meter = new LagMeter(5, 0)
   meter.tick(5)
-  meter.tick(12) // 2 ms too late
+  meter.tick(12) // 2 ms late
   expect(meter.stalledMs(13)).toBe(0)
   expect(meter.stalledMs(217)).toBe(200)
   meter.tick(217)

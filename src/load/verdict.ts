@@ -1,13 +1,15 @@
 import type { ProcessLag } from './lag-meter.ts'
 import { type LoadStats, SLOW_MS } from './request-log.ts'
 
-/** If one in a hundred timer ticks is later than this, the report contains a warning. */
+/**
+ * The report contains a warning if the 99th percentile of this process's timer lag exceeds this value.
+ */
 const LAG_P99_MS_MAX = 20
 
 /**
- * Checks whether the run proves that no request was lost and none ran twice. Nobody can save the
- * requests that a hung server holds, so they may be lost.
- * @returns the reasons why it does not, as sentences
+ * Returns the reasons why a run fails to prove that no request was lost or executed twice. An empty
+ * list means that the run passed. Requests that were stuck on a hung server don't count as lost,
+ * because nothing could have saved them.
  */
 export function findObjections(stats: LoadStats): string[] {
   const { sent, good, held, doubled, unknown, atKills, unexecuted, unsent } = stats
@@ -34,8 +36,8 @@ export function findObjections(stats: LoadStats): string[] {
 }
 
 /**
- * Explains lost POSTs that are in no ledger. If no POST at all is in it, it is probably the
- * wrong ledger.
+ * Returns the part of the message that explains POSTs that are missing from the ledgers. If all POSTs
+ * are missing, it adds a hint that the wrong ledger was probably given.
  */
 function unexecutedText({ unexecuted, kinds }: LoadStats): string {
   if (unexecuted === 0) return ''
@@ -44,10 +46,7 @@ function unexecutedText({ unexecuted, kinds }: LoadStats): string {
   return `, ${unexecuted} of them POSTs that got a good response but are not in any ledger${hint}`
 }
 
-/**
- * Returns a warning if this process was too slow to send requests on time. Undefined if it was
- * not.
- */
+/** Returns a warning if this process was too slow to send requests on time, and undefined otherwise. */
 export function lagWarning(
   { slow, slowOwn }: LoadStats,
   { p99Ms, maxMs }: ProcessLag,

@@ -22,7 +22,7 @@ function identityOf(path: string): string {
   return `file ${dev}-${ino}-${birthtimeNs}`
 }
 
-/** A server that answers with a ledger. */
+/** Starts a server that responds with a ledger. */
 async function answering(text: string, identity?: string) {
   const server = createServer((_asked, response) => {
     if (identity !== undefined) response.setHeader('x-muster-ledger', identity)

@@ -4,48 +4,50 @@ import * as https from 'node:https'
 import { messageOf } from '../../base/tools/index.ts'
 import { headerOf } from './recorder.ts'
 
-/** The ids in the ledgers of the servers. */
+/** The request IDs that were collected from the servers' ledgers. */
 interface CollectedIds {
-  /** Each id appears as often as its request was executed. */
+  /**
+   * The IDs of the executed requests. An ID appears once for each time that its request was executed.
+   */
   readonly ids: readonly string[]
   /**
-   * False if a ledger could not be read or is full. Then a request that is in no ledger may
-   * still have run.
+   * False if a ledger could not be read or is full. In that case, a request that appears in no ledger
+   * may still have been executed.
    */
   readonly isComplete: boolean
-  /** Reasons why the result proves nothing, as sentences. */
+  /** Messages that explain why the result can't be trusted. */
   readonly objections: readonly string[]
   readonly notes: readonly string[]
 }
 
 interface LedgerContent {
-  /** The ids of executed requests, one in each line. */
+  /** The IDs of the executed requests, one per line. */
   readonly lines: string
   /**
-   * Identifies the ledger, since it can have several paths and URLs. Undefined if the server
-   * does not send it.
+   * A unique identifier for the ledger, needed because the same ledger can be reached through several
+   * paths and URLs. Undefined if the server doesn't send one.
    */
   readonly identity: string | undefined
 }
 
 interface Ledger extends LedgerContent {
-  /** The file or the URL. */
+  /** The path or URL from which the ledger was read. */
   readonly source: string
 }
 
-/** Maximum size of a ledger. `muster/ledger` stops at 64 MiB. */
+/** The maximum size of a ledger that is read. `muster/ledger` itself stops writing at 64 MiB. */
 const LEDGER_BYTES_MAX = 80 * 1024 * 1024
 const RESPONSE_MS_MAX = 10_000
 /** The line that `muster/ledger` writes when the ledger is full. */
 const FULL = '# full'
-/** The header in which `muster/ledger` identifies the ledger. */
+/** The response header in which `muster/ledger` sends the ledger's identifier. */
 const IDENTITY_HEADER = 'x-muster-ledger'
 
 /**
- * Reads the ids that servers have executed. A ledger that is given twice, for example by its
- * file and by its URL, counts once. If a ledger cannot be read, the ids of the others are still
- * returned.
- * @param sources files, or URLs of a server's `/.muster/ledger`
+ * Reads the IDs of the requests that servers have executed from their ledgers. A ledger that is given
+ * twice, for example by its path and by its URL, is counted once. If a ledger cannot be read, the IDs
+ * from the other ledgers are still returned.
+ * @param sources paths of ledger files, or URLs of a server's `/.muster/ledger`
  */
 export async function collectExecuted(
   sources: readonly string[],
@@ -83,7 +85,8 @@ export async function collectExecuted(
         `${sameLinesText(known, ledger)} and were counted as one ledger; pass each ledger only once`,
       )
     else notes.push(`${known.source} and ${source} are the same ledger, so it is counted only once`)
-    if (ledger.lines.length > known.lines.length) ledgers[index] = ledger // the server was still writing to it
+    // Keep the longer copy, because the server was still writing to the ledger.
+    if (ledger.lines.length > known.lines.length) ledgers[index] = ledger
   }
   const ids = ledgers
     .flatMap(({ lines }) => lines.split('\n'))
@@ -95,7 +98,10 @@ function sameLinesText(ledger: Ledger, other: Ledger): string {
   return `the ledgers ${ledger.source} and ${other.source} have the same lines in the same order`
 }
 
-/** Compares the identities of two ledgers or, if one has none, their lines. */
+/**
+ * Returns true if two ledgers are the same. They are compared by identifier or, if either has none, by
+ * their lines.
+ */
 function isSameLedger(ledger: Ledger, other: Ledger): boolean {
   if (ledger.identity === undefined || other.identity === undefined)
     return ledger.lines === other.lines && ledger.lines !== ''

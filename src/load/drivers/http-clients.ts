@@ -7,8 +7,8 @@ import type { LoadSettings } from './load-config.ts'
 import { errorOutcome, headerOf, isOwnLimit, type RequestRecorder } from './recorder.ts'
 
 /**
- * Kept connections are closed after this idle time. It is shorter than a proxy's timeout, so
- * that the proxy does not close a connection on which a request is on its way.
+ * How long a keep-alive connection may be idle before it is closed. This is shorter than a proxy's
+ * timeout, so that the proxy never closes a connection just as a request is being sent on it.
  */
 const IDLE_MS_MAX = 3000
 const RESPONSE_BYTES_MAX = 1024 * 1024
@@ -55,7 +55,7 @@ export class HttpClients {
     this.#url = new URL(url)
   }
 
-  /** Resolves when no request is in flight. */
+  /** Waits until no requests are in flight, and then closes the keep-alive connections. */
   async stop(): Promise<void> {
     await new Promise<void>(resolve => {
       this.#onIdle = resolve
@@ -147,7 +147,10 @@ export class HttpClients {
   }
 }
 
-/** If the connection was never open, the request cannot have run. */
+/**
+ * Converts a connection error to an outcome. If the connection was never established, the request
+ * cannot have been executed.
+ */
 function connectionError(
   failure: Error & { code?: string; syscall?: string },
   request: http.ClientRequest,

@@ -2,43 +2,52 @@ import type { Kind } from '../kinds.ts'
 
 export interface LoadConfig {
   /**
-   * An `http://` or `https://` URL. Each request has its id as `?id=` and in the header
-   * `x-ledger-id`.
+   * The `http://` or `https://` URL to send requests to. Each request carries its ID both as `?id=` and
+   * in the `x-ledger-id` header.
    */
   readonly url: string
-  /** Requests per second for each kind. Only POSTs can prove that no request ran twice. */
+  /**
+   * Requests per second for each kind of request. Only POSTs can prove that no request was executed
+   * twice.
+   */
   readonly rates?: Readonly<Partial<Record<Kind, number>>>
   /**
-   * Can be given instead of `rates`: 40 % GETs over new connections, 40 % over kept ones, and 20
-   * % POSTs.
+   * The total number of requests per second, as an alternative to `rates`. It is split into 40 % GETs
+   * over new connections, 40 % GETs over keep-alive connections, and 20 % POSTs.
    */
   readonly ratePerSecond?: number
-  /** A request without a response in this time has failed. Default 15,000 ms. */
+  /** A request fails if it gets no response within this time. Default: 15,000 ms. */
   readonly timeoutMs?: number
-  /** The response header with the name of the server, in lower case. Default `x-backend-ip`. */
+  /**
+   * The name, in lower case, of the response header that identifies the server. Default:
+   * `x-backend-ip`.
+   */
   readonly serverHeader?: string
-  /** Acts as a proxy for this many visitors, by `X-Forwarded-For`. At most 256. Default: sends no such header. */
+  /**
+   * The number of different clients to simulate by varying `X-Forwarded-For`, at most 256. By default,
+   * the header isn't sent.
+   */
   readonly visitors?: number
   /**
-   * A good response must contain the request's id. This finds responses for another client. Default
-   * false.
+   * If true, a response only counts as good if it contains the request's ID. This detects responses
+   * that were meant for another client. Default: false.
    */
   readonly echo?: boolean
   /**
-   * Limits memory and file descriptors. Further requests count as `unsent`. Default
-   * 5,000.
+   * The maximum number of requests in flight, which limits the use of memory and file descriptors.
+   * Requests beyond the limit count as `unsent`. Default: 5,000.
    */
   readonly inFlightMax?: number
   /** The path for WebSockets. Default `/ws`. */
   readonly socketPath?: string
   /**
-   * The maximum life of a WebSocket. Each one gets a random time of at least half of it. Default
-   * 10,000 ms.
+   * The maximum lifetime of a WebSocket. Each WebSocket stays open for a random time between half of
+   * this value and all of it. Default: 10,000 ms.
    */
   readonly socketLifeMs?: number
-  /** The name of the first act. Default `start`. */
+  /** The name of the run's first act (phase). Default: `start`. */
   readonly act?: string
-  /** Accept any certificate. Default false. */
+  /** If true, TLS certificates aren't verified. Default: false. */
   readonly insecure?: boolean
 }
 

@@ -14,24 +14,24 @@ const TICK_MS = 5
 interface LoadDeps {
   readonly clock: Clock
   readonly random: Random
-  /** Gets each request when it ends. */
+  /** Called whenever a request finishes. */
   readonly onEnd?: (outcome: Outcome, tookMs: number) => void
 }
 
-/** Starts sending at once. Failed requests are recorded, never thrown. */
+/** Starts sending requests immediately. Failed requests are recorded rather than thrown. */
 export function startLoad(config: LoadConfig, deps: LoadDeps, signal?: AbortSignal): Load {
   return new Load(config, deps, signal)
 }
 
 /**
- * Sends requests of each kind at a fixed rate, whether earlier ones are answered or not (open
+ * Sends each kind of request at a fixed rate, without waiting for responses to earlier requests (open
  * loop).
  *
- * docs/reference/prove.md says how many requests it can send before it distorts its own results.
- * `processLag`, and `slowOwn` in the statistics, tell whether this process was too slow.
+ * See docs/reference/prove.md for the highest rate that it can sustain without distorting its own
+ * results. `processLag`, and `slowOwn` in the statistics, show whether this process was too slow.
  */
 export class Load implements AsyncDisposable {
-  /** Multiplies all rates. Change it to let the traffic rise or fall. */
+  /** A factor that is applied to all rates. Change it to increase or decrease the traffic. */
   rateFactor = 1
   readonly #clock: Clock
   readonly #log: RequestLog
@@ -39,7 +39,7 @@ export class Load implements AsyncDisposable {
   readonly #paces: readonly (readonly [Kind, Pace])[]
   readonly #http: HttpClients
   readonly #sockets: SocketClients | undefined
-  /** How long this process had stalled when each request was sent, by sequence number. */
+  /** This process's total stall time at the moment each request was sent, keyed by sequence number. */
   readonly #stalledAtStartMs = new Map<number, number>()
   readonly #stopping = new AbortController()
   #stopped: Promise<unknown> | undefined
@@ -68,7 +68,7 @@ export class Load implements AsyncDisposable {
     else this.#tick()
   }
 
-  /** The number of kills that have begun and not ended. */
+  /** The number of kills in progress, for which `killBegins` has been called but `killEnds` hasn't. */
   get kills(): number {
     return this.#log.kills
   }
@@ -81,7 +81,10 @@ export class Load implements AsyncDisposable {
     return this.#lagMeter.lag()
   }
 
-  /** Opens new connections to another address of the site, with the same protocol. Open ones end as usual. */
+  /**
+   * Sends new connections to a different URL of the same site, which must use the same protocol.
+   * Connections that are already open finish as usual.
+   */
   moveTo(url: string): void {
     this.#http.moveTo(url)
     this.#sockets?.moveTo(url)
@@ -93,24 +96,28 @@ export class Load implements AsyncDisposable {
   }
 
   /**
-   * Call `killBegins` before a kill or freeze and `killEnds` after it. POSTs that are in flight
-   * meanwhile can end as unknown, and so can messages over WebSockets to `server`.
+   * Marks the start of a kill. Call this before killing or freezing a server, and `killEnds`
+   * afterwards. POSTs that are in flight between the two calls may be counted as `unknown`, as may
+   * WebSocket messages to `server`.
    */
   killBegins(server?: string): void {
     this.#log.killBegins(server)
     if (server !== undefined) this.#sockets?.killBegins(server)
   }
 
-  /** @throws AssertionError if no such kill has begun */
+  /**
+   * Marks the end of a kill that was announced with `killBegins`.
+   * @throws AssertionError if no such kill is in progress
+   */
   killEnds(server?: string): void {
     this.#log.killEnds(server)
     if (server !== undefined) this.#sockets?.killEnds(server)
   }
 
   /**
-   * Waits for the next good response by `server`.
-   * @returns milliseconds from the call
-   * @throws the signal's reason
+   * Waits for the next good response from `server`.
+   * @returns how many milliseconds after the call the response arrived
+   * @throws the abort reason of `signal`
    */
   async untilServed(server: string, signal?: AbortSignal): Promise<number> {
     const startedAtMs = this.#clock.nowMs()
@@ -122,9 +129,10 @@ export class Load implements AsyncDisposable {
   }
 
   /**
-   * Waits until `server` has not answered for `quietMs` (default 1,000).
-   * @returns milliseconds from the call to its last response; 0 if there was none
-   * @throws the signal's reason
+   * Waits until `server` hasn't responded for `quietMs` (default: 1,000).
+   * @returns how many milliseconds after the call the server's last response arrived, or 0 if there was
+   *   none
+   * @throws the abort reason of `signal`
    */
   async untilNotServed(
     server: string,
@@ -145,7 +153,10 @@ export class Load implements AsyncDisposable {
     return this.#log.reconcile(executed, isComplete)
   }
 
-  /** Finds the lost requests that were on a hung server, by the ids that it has held. Call it after `stop`. */
+  /**
+   * Identifies the lost requests that were stuck on a hung server, given the IDs of the requests that
+   * the server held. Call this after `stop`.
+   */
   recordHeld(ids: Iterable<string>): void {
     this.#log.recordHeld(ids)
   }
@@ -187,8 +198,8 @@ export class Load implements AsyncDisposable {
   }
 
   /**
-   * Records requests with the current time, and with the stalls of this process while they were
-   * in flight.
+   * Creates a recorder that adds the current time to each entry in the request log, along with how long
+   * this process stalled while the request was in flight.
    */
   #newRecorder(onEnd: LoadDeps['onEnd']): RequestRecorder {
     const now = () => this.#clock.nowMs()

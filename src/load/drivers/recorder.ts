@@ -2,7 +2,10 @@ import type { IncomingMessage } from 'node:http'
 import type { Kind } from '../kinds.ts'
 import type { BadOutcome, Outcome } from '../request-log.ts'
 
-/** The part of `RequestLog` that the clients use. `Load` implements it and adds the times. */
+/**
+ * The part of `RequestLog` that the HTTP and WebSocket clients use. `Load` implements it, and supplies
+ * the timestamps.
+ */
 export interface RequestRecorder {
   start(kind: Kind, server?: string, atKill?: boolean): number
   idOf(sequence: number): string
@@ -11,7 +14,8 @@ export interface RequestRecorder {
 }
 
 /**
- * A proxy answers 502 and 504 if it had already forwarded the request, and 503 if it had not.
+ * Returns the outcome for an error status. With 502 or 504 the request may have been executed, because
+ * a proxy sends those after forwarding the request, whereas it sends 503 if it didn't forward it.
  */
 export function errorOutcome(status: number, server: string | undefined): BadOutcome {
   return {
@@ -22,12 +26,14 @@ export function errorOutcome(status: number, server: string | undefined): BadOut
   }
 }
 
-/** True if a connection has failed because this process has no file descriptor or no port left. */
+/**
+ * Returns true if a connection failed because this process ran out of file descriptors or local ports.
+ */
 export function isOwnLimit({ code = '' }: { readonly code?: string }): boolean {
   return ['EMFILE', 'ENFILE', 'EADDRNOTAVAIL'].includes(code)
 }
 
-/** Returns a header of a response. Undefined if it is missing. */
+/** Returns the value of a response header, or undefined if the header is missing. */
 export function headerOf({ headers }: IncomingMessage, name: string): string | undefined {
   const value = headers[name]
   return typeof value === 'string' ? value : undefined

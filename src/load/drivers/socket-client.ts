@@ -6,7 +6,10 @@ import { errorOutcome, headerOf, isOwnLimit, type RequestRecorder } from './reco
 const ECHO_BYTES_MAX = 64 * 1024
 /** The status code for a normal closure, RFC 6455 section 7.4.1. */
 const NORMAL_CLOSURE = 1000
-/** How long the server may take to close its side. All echoes have arrived by then. */
+/**
+ * How long to wait for the server to complete the closing handshake. No echoes are outstanding at that
+ * point.
+ */
 const CLOSING_MS_MAX = 2000
 
 export interface SocketDeps {
@@ -24,9 +27,9 @@ interface PendingMessage {
 }
 
 /**
- * One WebSocket connection to a server that echoes messages. Opening it counts as a request, and
- * so does each message. If the connection breaks, all messages without an echo are lost, and at
- * least one request.
+ * One WebSocket connection to a server that echoes messages. Opening the connection counts as a
+ * request, and so does each message. If the connection breaks, all messages that weren't echoed count
+ * as lost. If there are none, the break itself counts as one lost request.
  */
 export class SocketClient {
   readonly #socket: WebSocket
@@ -40,22 +43,26 @@ export class SocketClient {
   /** The ids of the messages whose echo has arrived. */
   readonly #echoed = new Set<string>()
   #state: 'opening' | 'open' | 'ending' | 'closed' = 'opening'
-  /** Undefined until the connection is open. Empty if the server does not name itself. */
+  /**
+   * The server's name. Undefined until the connection is open, and empty if the server didn't send its
+   * name.
+   */
   #server: string | undefined
   /**
-   * True if the connection was open when its server was killed, and no echo has arrived since.
+   * True if the connection was open when its server was killed, and no message sent after the kill has
+   * been echoed yet.
    */
   #atKill = false
-  /** The time at which the kill of the server ended. Infinity if there was none. */
+  /** When `killEnds` was called for this connection's server. Infinity if no kill has ended yet. */
   #killEndedAtMs = Number.POSITIVE_INFINITY
-  /** The time at which we began to close the connection. */
+  /** When this client began to close the connection. */
   #closingAtMs = Number.POSITIVE_INFINITY
-  /** True if the connection was open at some time. */
+  /** True if the connection was opened successfully, even if it has closed since. */
   wasOpened = false
 
   /**
-   * @param lifeMs how long the connection takes messages. Then it waits for the last echoes and
-   * closes
+   * @param lifeMs how long the connection accepts messages. After that, it waits for the remaining
+   *   echoes and closes.
    */
   constructor(url: string, lifeMs: number, settings: LoadSettings, deps: SocketDeps) {
     this.#settings = settings
@@ -73,7 +80,7 @@ export class SocketClient {
     this.#listen()
   }
 
-  /** True if `send` can be called. Messages wait while the connection is being opened. */
+  /** True if `send` may be called. While the connection is still opening, messages are queued. */
   get acceptsMessages(): boolean {
     return this.#state === 'opening' || this.#state === 'open'
   }
@@ -98,17 +105,17 @@ export class SocketClient {
     if (this.#server === server) this.#killEndedAtMs = this.#deps.nowMs()
   }
 
-  /** Handles timeouts: echoes that have not arrived, and the end of the connection's life. */
+  /** Fails the messages whose echo is overdue, and closes the connection once its lifetime is over. */
   tick(nowMs: number): void {
     const oldestMs = nowMs - this.#settings.timeoutMs
     while (this.#pending[0] !== undefined && this.#pending[0].sentAtMs < oldestMs)
       this.#fail(this.#pending.shift() as PendingMessage, 'no echo in time')
     if (this.#state === 'open' && nowMs >= this.#endsAtMs) this.end()
-    this.#closeIfDone() // the last echo may have timed out
+    this.#closeIfDone() // The last pending echo may have just timed out.
     if (nowMs - this.#closingAtMs > CLOSING_MS_MAX) this.abort()
   }
 
-  /** Takes no more messages, and closes after the last echo. */
+  /** Stops accepting messages, and closes the connection after the last echo has arrived. */
   end(): void {
     if (this.#state === 'open') this.#state = 'ending'
     this.#closeIfDone()
@@ -154,14 +161,18 @@ export class SocketClient {
     for (const { sequence } of this.#pending) this.#socket.send(this.#deps.recorder.idOf(sequence))
   }
 
-  /** Echoes must arrive in order, so all messages before this one have failed. */
+  /**
+   * Handles the echo of a message. Echoes must arrive in order, so any earlier messages that are still
+   * pending count as failed.
+   */
   #handleEcho(id: string): void {
     const index = this.#pending.findIndex(({ sequence }) => this.#deps.recorder.idOf(sequence) === id)
     if (index < 0) return this.#handleUnexpectedEcho(id)
     for (const message of this.#pending.splice(0, index))
       this.#fail(message, 'a later message was echoed first')
     const { sequence, sentAtMs } = this.#pending.shift() as PendingMessage
-    if (sentAtMs > this.#killEndedAtMs) this.#atKill = false // the server has survived
+    // The server responded after the kill, so it survived.
+    if (sentAtMs > this.#killEndedAtMs) this.#atKill = false
     this.#echoed.add(id)
     this.#deps.recorder.finish(sequence, { kind: 'good', server: this.#server })
     this.#closeIfDone()
@@ -170,8 +181,8 @@ export class SocketClient {
   #handleUnexpectedEcho(id: string): void {
     const sequence = Number(id.slice(id.lastIndexOf('-') + 1))
     if (this.#echoed.has(id)) this.#deps.recorder.recordDoubleEcho(sequence)
-    // A late echo was already recorded as lost. Any other text means that the connection is not
-    // reliable.
+    // A late echo can be ignored, because its message was already recorded as lost. Anything else that
+    // the server sends means that the connection is unreliable.
     else if (!Number.isSafeInteger(sequence) || this.#deps.recorder.idOf(sequence) !== id) this.abort()
   }
 

@@ -3,17 +3,20 @@ import type { LoadSettings } from './load-config.ts'
 import type { RequestRecorder } from './recorder.ts'
 import { SocketClient, type SocketDeps } from './socket-client.ts'
 
-/** The messages per second over one WebSocket. */
+/** The number of messages per second to send over each WebSocket. */
 const MESSAGES_PER_SOCKET = 10
 const SOCKETS_MAX = 500
 /**
- * Pause after a connection could not be opened. Only a message tries earlier. Without it, there
- * would be a new try at every tick.
+ * How long to wait before reconnecting after a connection could not be opened, so that there isn't a
+ * new attempt on every tick. Sending a message can still open a connection sooner.
  */
 const RETRY_MS = 200
 const STOP_POLL_MS = 20
 
-/** Sends the messages of the kind `websocket`, over a fixed number of connections in turn. */
+/**
+ * Sends the `websocket` kind of request, distributing the messages round-robin over a fixed number of
+ * connections.
+ */
 export class SocketClients {
   readonly #settings: LoadSettings
   #url: string
@@ -47,8 +50,8 @@ export class SocketClients {
   }
 
   /**
-   * Sends one message over the next connection. If there is none, the message opens one. So only
-   * the site can make it fail.
+   * Sends one message over the next connection. A connection is opened if there is none, so that a
+   * message can only fail because of the site under test.
    */
   send(): void {
     const open = [...this.#clients].filter(client => client.isOpen)
@@ -57,7 +60,10 @@ export class SocketClients {
     client.send()
   }
 
-  /** Closes connections whose time is over, and opens new ones. */
+  /**
+   * Closes the connections that have reached the end of their lifetime, and opens new ones to replace
+   * them.
+   */
   tick(): void {
     const nowMs = this.#clock.nowMs()
     for (const client of this.#clients) client.tick(nowMs)

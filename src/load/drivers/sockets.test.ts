@@ -9,7 +9,7 @@ import { startLoad } from './load.ts'
 type Echo = (socket: WebSocket, text: string, nth: number) => void
 
 /**
- * Starts a server whose WebSockets are handled by `echo`, and a load of 400 messages a second.
+ * Starts a server whose WebSocket messages are handled by `echo`, and sends it 400 messages per second.
  */
 async function listen(echo: Echo, more: { socketLifeMs?: number; timeoutMs?: number } = {}) {
   const server = createServer((_request, response) => response.writeHead(404).end())
@@ -75,7 +75,8 @@ test('a message without an echo is lost after its timeout, or when a later echo 
   )
   await vi.waitUntil(() => site.load.stats().lost > 3, LONG_TIMEOUT)
   const stats = await site.load.stop()
-  const messages = stats.failures.filter(({ how }) => how === 'WebSocket') // without connections that were slow to open
+  // Ignores connections that were slow to open.
+  const messages = stats.failures.filter(({ how }) => how === 'WebSocket')
   const seen = new Set(messages.map(({ what }) => what))
   expect(
     [...seen].filter(what => !['a later message was echoed first', 'no echo in time'].includes(what)),
