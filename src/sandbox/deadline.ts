@@ -1,9 +1,9 @@
 import type { Clock } from '../base/tools/index.ts'
 
 /**
- * Runs `work` with a signal that is aborted with `signal` or after `limitMs`. `AbortSignal.any`
- * with `AbortSignal.timeout` does not work here: Node 20 may collect that pair as garbage while
- * `work` waits for it.
+ * Runs `work` with a signal that aborts when `signal` does, or after `limitMs`. Combining
+ * `AbortSignal.any` with `AbortSignal.timeout` doesn't work here, because Node 20 may garbage-collect
+ * those signals while `work` is waiting for them.
  */
 export async function withDeadline<T>(
   clock: Clock,

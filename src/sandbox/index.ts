@@ -1,7 +1,7 @@
 /**
- * sandbox: runs a real cluster on this machine for `muster demo` and the scenarios of `muster prove`. It consists of
- * agents, HAProxy and a sample application on loopback addresses, and needs no root. Its processes and files are removed
- * when it is disposed, and also if this process is killed.
+ * Runs a real cluster on the local machine, for `muster demo` and the scenarios of `muster prove`. The
+ * cluster consists of agents, HAProxy and a sample application on loopback addresses, and doesn't need
+ * root. Its processes and files are removed when it is disposed, and also if this process is killed.
  */
 export { withDeadline } from './deadline.ts'
 export { ChildProgram, findProgram } from './drivers/child-program.ts'

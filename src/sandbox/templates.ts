@@ -1,9 +1,10 @@
 /** HAProxy templates of the demo and of the proof scenarios. */
 
 /**
- * A template as people write it by hand for Serf and a handler. It has no retry settings, so
- * kills cost requests, and `status` warns. Each join is a reload with this template. The option
- * `idle-close-on-response` keeps reloads from cutting idle keep-alive connections.
+ * Returns a template like those that people write by hand for Serf and an event handler. It has no
+ * retry settings, so killing a server loses requests, and `status` shows a warning. Every server that
+ * joins causes a reload. `idle-close-on-response` keeps those reloads from closing idle keep-alive
+ * connections.
  */
 export function handWrittenTemplate(o: { site: string; stats: string; webPort: number }): string {
   return `global
@@ -43,9 +44,10 @@ const WAIT_FOR_SERVER = `
     server muster_queue unix@{{queue}} id 99 maxconn 2000000000 backup non-stick`
 
 /**
- * A template as a careful user writes it. Numbered servers let members come and go without a
- * reload. Unsafe requests have a backend of their own, without retries. Each response has the
- * template's generation in a header, so that a client sees which template HAProxy uses.
+ * Returns a template like one that a careful user would write. Numbered server slots let members join
+ * and leave without a reload. Unsafe requests have a separate backend, so that they aren't retried.
+ * Every response has the template's generation in a header, so that a client can tell which template
+ * HAProxy is using.
  */
 export function carefulTemplate(generation: number): string {
   return `global

@@ -6,16 +6,21 @@ import { identify, type ProcessIdentity } from '../../base/tools/index.ts'
 /** A child process that the kernel kills when this process exits, even after a `kill -9`. */
 export class ChildProgram {
   readonly child: ChildProcess
-  /** If the command enters a namespace, this is the process that entered the namespace. */
+  /**
+   * Identifies the child process. If the command enters a namespace, this is the process that entered
+   * the namespace.
+   */
   readonly identity: ProcessIdentity
   /** Resolves with the exit code, or with null if a signal killed the process. */
   readonly exited: Promise<number | null>
 
   /**
-   * @param env environment variables in addition to those of this process. Variables that configure an agent are not
-   * inherited.
-   * @param log a file to append the output to. Without it, the caller must read `child.stdout` and `child.stderr`.
-   * @throws if `setpriv` from util-linux is not installed
+   * Starts the command.
+   * @param env Environment variables to set in addition to those of this process. Those that configure
+   *   an agent aren't inherited.
+   * @param log A file to append the output to. Without it, the caller must read `child.stdout` and
+   *   `child.stderr`.
+   * @throws If `setpriv` from util-linux isn't installed.
    */
   constructor(command: readonly string[], env: Readonly<Record<string, string>> = {}, log?: string) {
     const file = log === undefined ? undefined : openSync(log, 'a', 0o600)
@@ -29,7 +34,8 @@ export class ChildProgram {
     if (pid === undefined) throw new Error(`${command.join(' ')} could not be started`)
     // A short command may have exited already. It then gets an identity that matches no process.
     this.identity = identify(pid) ?? { pid, startTime: '', bootId: '' }
-    // At `exit`, the last output may still be in the pipe, and the event loop reads it in its next turn.
+    // Wait for another turn of the event loop, because the last output may still be in the pipe when
+    // `exit` fires.
     this.exited = new Promise(done =>
       this.child.once('exit', code => setImmediate(() => setImmediate(done, code))),
     )
@@ -42,7 +48,11 @@ export class ChildProgram {
   }
 }
 
-/** Searches `PATH`, and the directories that Debian leaves out of an ordinary user's `PATH`. @throws if it is missing */
+/**
+ * Returns the path of a program. Searches `PATH`, and the `sbin` directories that Debian omits from an
+ * ordinary user's `PATH`.
+ * @throws If the program isn't installed.
+ */
 export function findProgram(name: string): string {
   const directories = [...(process.env['PATH'] ?? '').split(':'), '/usr/sbin', '/sbin']
   const found = directories.map(directory => join(directory, name)).find(existsSync)
@@ -50,7 +60,10 @@ export function findProgram(name: string): string {
   return found
 }
 
-/** Leaves out the agents' settings, and `NODE_EXTRA_CA_CERTS` because it nearly doubles the start time of Node 20. */
+/**
+ * Returns this process's environment without the variables that configure an agent. Also omits
+ * `NODE_EXTRA_CA_CERTS`, because it nearly doubles the startup time of Node 20.
+ */
 function plainEnvironment(): NodeJS.ProcessEnv {
   const isDropped = (name: string) => /^(MUSTER|SERF)_|^NODE_EXTRA_CA_CERTS$/.test(name)
   return Object.fromEntries(Object.entries(process.env).filter(([name]) => !isDropped(name)))

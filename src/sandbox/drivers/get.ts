@@ -9,8 +9,8 @@ export interface SiteResponse {
 const RESPONSE_MS_MAX = 30_000
 
 /**
- * Sends one GET on a new connection. A connection that is kept would keep an old HAProxy worker
- * alive.
+ * Sends a GET request on a new connection. Connections aren't reused, because a kept-alive connection
+ * would keep an old HAProxy worker running.
  */
 export function get(url: string, signal?: AbortSignal): Promise<SiteResponse> {
   return new Promise((resolve, reject) => {

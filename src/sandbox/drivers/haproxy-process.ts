@@ -2,7 +2,8 @@ import { readFileSync, readlinkSync } from 'node:fs'
 import { type ProcessIdentity, processIds } from '../../base/tools/index.ts'
 
 /**
- * HAProxy's workers. Old workers, which finish their connections after a reload, are included.
+ * Returns the PIDs of HAProxy's workers, including old workers that are finishing their connections
+ * after a reload.
  */
 export function workersOf(master: ProcessIdentity): number[] {
   const children = childrenOf(master.pid) ?? processIds()
@@ -10,16 +11,15 @@ export function workersOf(master: ProcessIdentity): number[] {
 }
 
 /**
- * The path of the program that a process runs. It ends in ` (deleted)` when the file was
- * replaced.
+ * Returns the path of a process's executable. The path ends in ` (deleted)` if the file was replaced.
  */
 export function programOf(identity: ProcessIdentity): string {
   return readlinkSync(`/proc/${identity.pid}/exe`)
 }
 
 /**
- * Undefined on a kernel without CONFIG_PROC_CHILDREN. Looking at every process instead takes 50
- * times as long.
+ * Returns the PIDs of a process's children, or undefined on a kernel without CONFIG_PROC_CHILDREN. The
+ * fallback, scanning all processes, takes 50 times as long.
  */
 function childrenOf(pid: number): number[] | undefined {
   try {
@@ -38,6 +38,6 @@ function parentOf(pid: number): number | undefined {
     const [state, parent] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
     return state === 'Z' ? undefined : Number(parent)
   } catch {
-    return undefined // it has ended
+    return undefined // The process has exited.
   }
 }

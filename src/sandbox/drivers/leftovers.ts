@@ -9,20 +9,20 @@ import {
 } from '../../base/tools/index.ts'
 
 /**
- * An environment variable of every process that a demo starts, directly or not. It identifies
- * them.
+ * An environment variable that is set in every process that a demo starts, directly or indirectly, so
+ * that those processes can be found and killed.
  */
 export const MARK = 'DEMO_RUN_OF_MUSTER'
 const SWEEP_MS_MAX = 5000
 const SWEEP_EVERY_MS = 50
 
-/** Kills all processes of the demo `run`, and removes the directory. */
+/** Kills all processes of the demo with the ID `run`, and deletes its directory. */
 export async function sweep(run: string, directory: string, clock: Clock): Promise<void> {
   await killMarked(run, clock)
   rmSync(directory, { recursive: true, force: true, maxRetries: 3 })
 }
 
-/** Kills all processes that have `run` as their `MARK`, even those that have lost their parent. */
+/** Kills all processes whose `MARK` environment variable equals `run`, including orphaned ones. */
 export async function killMarked(run: string, clock: Clock): Promise<void> {
   const untilMs = clock.nowMs() + SWEEP_MS_MAX
   for (;;) {
@@ -33,13 +33,14 @@ export async function killMarked(run: string, clock: Clock): Promise<void> {
   }
 }
 
-/** The processes that have this variable in their environment. */
+/** Finds the processes that have the environment variable `name` set to `value`. */
 export function processesWith(name: string, value: string): ProcessIdentity[] {
   const mark = `${name}=${value}`
   return readdirSync('/proc')
     .filter(name => /^\d+$/.test(name))
     .flatMap(name => {
-      const identity = identify(Number(name)) // identified before the check, so that a reused pid is not signalled
+      // Identify the process first, so that a reused PID is never signaled.
+      const identity = identify(Number(name))
       return identity !== undefined && environmentOf(name).includes(mark) ? [identity] : []
     })
 }
@@ -48,22 +49,22 @@ function environmentOf(pid: string): string[] {
   try {
     return readFileSync(`/proc/${pid}/environ`, 'utf8').split('\0')
   } catch {
-    return [] // the process has ended, or belongs to another user
+    return [] // The process has exited, or belongs to another user.
   }
 }
 
 /**
- * Starts a second process that cleans up when this one ends, even by kill -9. The kernel then
- * closes the second process's standard input.
- * @returns a function that ends the second process. It also cleans up then, but should find
- * nothing
+ * Starts a guard process that cleans up the demo when this process exits, even after `kill -9`. The
+ * guard detects the exit because the kernel closes its standard input.
+ * @returns A function that stops the guard. The guard still runs its cleanup, but should find nothing
+ *   left.
  */
 export function startGuard(program: string, run: string, directory: string): () => void {
   const guard = spawn(process.execPath, [program, 'demo', GUARD_FLAG, run, directory], {
     detached: true,
     stdio: ['pipe', 'ignore', 'ignore'],
   })
-  guard.on('error', () => {}) // without the guard, processes are left only after kill -9 of the demo
+  guard.on('error', () => {}) // Ignore errors, because the guard is only needed if the demo gets `kill -9`.
   guard.stdin.on('error', () => {})
   guard.unref()
   return () => void guard.stdin.end()
@@ -71,7 +72,9 @@ export function startGuard(program: string, run: string, directory: string): () 
 
 export const GUARD_FLAG = '--guard'
 
-/** The guard's work: waits until its standard input ends, then cleans up. */
+/**
+ * Runs the guard process, which waits until its standard input is closed and then cleans up the demo.
+ */
 export async function runGuard(run: string, directory: string, clock: Clock): Promise<void> {
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => {})
   await new Promise<void>(resolve =>

@@ -11,13 +11,19 @@ import { Sandbox, type SandboxTemplate } from './sandbox.ts'
 
 export interface SandboxOptions {
   readonly template: SandboxTemplate
-  /** The number of servers at the start. */
+  /** The initial number of servers. */
   readonly servers: number
-  /** Adds a server that only its tags announce. */
+  /** Adds a server that is announced only through its agent's tags. */
   readonly plainServer?: boolean
-  /** Web servers end on SIGTERM at once, even during a request, as simple programs do. */
+  /**
+   * Makes the web servers exit immediately on SIGTERM, even during a request, like programs without
+   * graceful shutdown.
+   */
   readonly diesAtOnce?: boolean
-  /** Runs a copy of this HAProxy program, which can be replaced. */
+  /**
+   * The path of an HAProxy executable. The sandbox runs a copy of it, so that the executable can be
+   * replaced later.
+   */
   readonly ownHaproxy?: string
 }
 
@@ -29,13 +35,16 @@ interface SandboxDeps {
 }
 
 const START_MS_MAX = 120_000
-/** Unix socket paths have a limit of 108 bytes, and the agents add to this path. */
+/**
+ * The longest temporary directory path that the sandbox uses. Unix socket paths are limited to 108
+ * bytes, and the agents create their sockets below this directory.
+ */
 const DIRECTORY_BYTES_MAX = 40
 
 /**
- * Starts a balancer and its servers on this machine, and waits until each server has answered a
- * request. They end with `scope`, and also if this process is killed.
- * @throws if they do not answer in time, after it has printed the logs
+ * Starts a load balancer and its servers on this machine, and waits until every server has responded to
+ * a request. They are stopped when `scope` is disposed, and also if this process is killed.
+ * @throws If they don't respond in time. The agents' logs are printed first.
  */
 export async function startSandbox(
   options: SandboxOptions,
@@ -64,7 +73,10 @@ export async function startSandbox(
   return sandbox
 }
 
-/** Finds free ports for a sandbox, and starts no agent. All that it starts later ends as with `startSandbox`. */
+/**
+ * Creates a sandbox with free ports, but doesn't start any agents. Processes that are started later are
+ * cleaned up as in `startSandbox`.
+ */
 export async function createSandbox(
   options: Pick<SandboxOptions, 'servers' | 'diesAtOnce'>,
   { scope, clock, random, say }: SandboxDeps,
@@ -81,16 +93,20 @@ export async function createSandbox(
   return scope.use(sandbox)
 }
 
-/** Asks the site until every server has answered. Then waits for the API of the balancer's agent. */
+/**
+ * Sends requests to the site until every server has responded, and then waits for the API of the load
+ * balancer's agent.
+ */
 async function allServe(sandbox: Sandbox, clock: Clock, signal: AbortSignal): Promise<void> {
   const missing = new Set(sandbox.servers.map(server => server.name))
   while (missing.size > 0) {
     const name = await get(sandbox.site, signal).then(
       response => response.headers['x-backend-name'],
-      () => undefined, // the site does not answer yet
+      () => undefined, // The site isn't responding yet.
     )
     if (typeof name !== 'string' || !missing.delete(name)) await sleep(clock, 30, signal)
   }
-  // HAProxy can serve before its agent has started. The caller's deadline ends this wait.
+  // HAProxy can be serving before its agent has finished starting. The caller's deadline limits this
+  // wait.
   while (!(await sandbox.balancerAgent.status().catch(() => undefined))) await sleep(clock, 30, signal)
 }

@@ -14,9 +14,9 @@ export const PORTS: Ports = { site: 8080, stats: 1936, gossip: 7946, web: 3000, 
 const TRIES_MAX = 200
 
 /**
- * Finds free ports, starting with the usual ones. Gossip, web and RPC ports are free on all
- * `ips`, so that all hosts use the same ones.
- * @param say called with a sentence for each usual port that is taken
+ * Finds free ports, starting with the defaults. The gossip, web and RPC ports must be free on all
+ * `ips`, so that all hosts can use the same ports.
+ * @param say Called with a message for each default port that is already in use.
  */
 export async function freePorts(
   ips: readonly string[],
@@ -31,7 +31,10 @@ export async function freePorts(
   return { site, stats, web, gossip, rpc }
 }
 
-/** Finds a port from `wanted` on that is free on all `ips`, and is none of `used`. */
+/**
+ * Returns the first port, starting at `wanted`, that is free on all `ips` and isn't in `used`.
+ * @throws If no such port is found within `TRIES_MAX` ports.
+ */
 export async function freePort(
   purpose: string,
   wanted: number,
@@ -49,7 +52,7 @@ export async function freePort(
   throw new Error(`no free port for ${purpose} from ${wanted} to ${wanted + TRIES_MAX - 1}`)
 }
 
-/** Whether this process can listen on the port now. */
+/** Returns true if this process can currently listen on the port. */
 export function canListen(ip: string, port: number): Promise<boolean> {
   return new Promise(resolve => {
     const server = createServer()

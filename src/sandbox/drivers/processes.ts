@@ -2,9 +2,9 @@ import { readdirSync } from 'node:fs'
 import { type Clock, isAlive, type ProcessIdentity, sleep } from '../../base/tools/index.ts'
 
 /**
- * Time for HAProxy to notice that the kernel has closed a killed process's sockets. On a busy
- * machine it may still send a request on one of them. Such a request counts as in flight at the
- * kill.
+ * The time that HAProxy needs to notice that the kernel closed a killed process's sockets. Until then,
+ * HAProxy on a busy machine may still send a request to one of those sockets. Such a request counts as
+ * having been in flight at the time of the kill.
  */
 const NEWS_MS = 20
 
@@ -16,13 +16,13 @@ export async function untilGone(clock: Clock, identities: readonly ProcessIdenti
 }
 
 /**
- * Whether other threads still hold the process's sockets open. The first thread is a zombie
- * then.
+ * Returns true if the process still has other threads. They can keep its sockets open while the main
+ * thread is already a zombie.
  */
 function hasThreads(pid: number): boolean {
   try {
     return readdirSync(`/proc/${pid}/task`).length > 1
   } catch {
-    return false // the process has ended
+    return false // The process has exited.
   }
 }

@@ -23,16 +23,16 @@ import { untilGone } from './processes.ts'
 
 export interface SandboxConfig {
   readonly directory: string
-  /** Marks all processes of this demo. */
+  /** The ID that marks all processes of this demo. */
   readonly run: string
   readonly ports: Ports
-  /** Web servers end on SIGTERM at once, even during a request. */
+  /** Makes the web servers exit immediately on SIGTERM, even during a request. */
   readonly diesAtOnce: boolean
 }
 
 /**
- * HAProxy's template: a built-in one, a `classic` one as people write it by hand, or a file that
- * `writeTemplate` changes.
+ * The HAProxy template to use. `slots` and `named` are built in, `classic` resembles a handwritten
+ * template, and `file` is a template file that `writeTemplate` can change.
  */
 export type SandboxTemplate = 'slots' | 'named' | 'classic' | 'file'
 
@@ -44,7 +44,10 @@ export interface SandboxAgent {
   /** The unix socket of the agent's API. */
   readonly socket: string
   readonly process: ChildProgram
-  /** @throws while the agent can't be reached */
+  /**
+   * Fetches the agent's status.
+   * @throws If the agent can't be reached.
+   */
   status(): Promise<AgentStatus>
 }
 
@@ -62,18 +65,21 @@ export interface SandboxServer {
   readonly ip: string
   readonly port: number
   agent: SandboxAgent
-  /** The web server, if no agent supervises it. */
+  /** The web server's process. Only set if the agent doesn't supervise the web server. */
   readonly plain: ChildProgram | undefined
 }
 
-/** A variable that an agent of `addHost` passes on to all its processes. */
+/**
+ * An environment variable that marks an agent started by `addHost` and all of its processes, so that
+ * `killHost` can find them.
+ */
 const HOST_MARK = 'DEMO_HOST_OF_MUSTER'
-/** Short, because the path of a unix socket is limited to 108 bytes. */
+/** The socket's name is short, because a Unix socket path is limited to 108 bytes. */
 const API_SOCKET = 'a.sock'
 const HOST_LAST = 250
 /**
- * A crashed server keeps its slot for a while. With this many slots, an hour of crashes needs no
- * reload.
+ * The number of server slots in HAProxy. A crashed server keeps its slot for a while, and this many
+ * slots last for an hour of crashes without a reload.
  */
 const SLOTS = 160
 
@@ -102,7 +108,7 @@ export class Sandbox implements AsyncDisposable {
     this.#clock = clock
   }
 
-  /** The loopback address of a host. The load balancer is host 1. */
+  /** Returns the loopback address of a host. The load balancer is host 1. */
   ip(host: number): string {
     return `127.0.0.${host}`
   }
@@ -120,7 +126,7 @@ export class Sandbox implements AsyncDisposable {
     return this.#balancer
   }
 
-  /** Starts the balancer's agent, or starts it again after it was killed. */
+  /** Starts the load balancer's agent, or restarts it after it was killed. */
   startBalancer(template: SandboxTemplate = this.#template, more: AgentSections = {}): SandboxAgent {
     this.#template = template
     const [site, stats] = [`${this.ip(1)}:${this.ports.site}`, `${this.ip(1)}:${this.ports.stats}`]
@@ -143,7 +149,8 @@ export class Sandbox implements AsyncDisposable {
   }
 
   /**
-   * Changes a setting of the pool that needs a reload: writes the agent's file and sends SIGHUP.
+   * Changes the pool's queue timeout, which requires an HAProxy reload. Rewrites the agent's
+   * configuration and sends SIGHUP.
    */
   changeQueueTimeout(ms: number): void {
     this.#queueMs = ms
@@ -152,12 +159,12 @@ export class Sandbox implements AsyncDisposable {
     })
   }
 
-  /** The file that HAProxy runs from. */
+  /** Returns the contents of HAProxy's current configuration file. */
   haproxyFile(): string {
     return readFileSync(join(this.directory, 'balancer/s/haproxy.cfg'), 'utf8')
   }
 
-  /** Starts one more server with its agent. A taken address is skipped. */
+  /** Starts another server and its agent on the next loopback address whose ports are free. */
   async addServer(): Promise<SandboxServer> {
     const { host, name } = await this.#nextServer()
     const command = [process.execPath, WEBAPP]
@@ -168,8 +175,8 @@ export class Sandbox implements AsyncDisposable {
   }
 
   /**
-   * Starts one more server whose agent supervises nothing. Only its tags announce it, as with a
-   * plain Serf agent.
+   * Starts another server that its agent doesn't supervise. The server is announced only through the
+   * agent's tags, as with a plain Serf agent.
    */
   async addPlainServer(): Promise<SandboxServer> {
     const { host, name } = await this.#nextServer()
@@ -179,14 +186,20 @@ export class Sandbox implements AsyncDisposable {
     return this.#added({ name, host, agent, plain })
   }
 
-  /** Changes the tag `weight` of a plain server: writes its agent's file and sends SIGHUP. */
+  /**
+   * Changes the `weight` tag of a server that was added with `addPlainServer`. Rewrites the agent's
+   * configuration and sends SIGHUP.
+   */
   changeWeight(server: SandboxServer, weight: number): void {
     this.#rewrite(server.agent, config => {
       config.node = { ...config.node, tags: this.#plainTags(weight) }
     })
   }
 
-  /** The weight that HAProxy gives a server. */
+  /**
+   * Reads a server's current weight from HAProxy's statistics. Returns undefined if HAProxy doesn't
+   * have the server.
+   */
   async weightOf(server: SandboxServer): Promise<number | undefined> {
     const { body } = await get(`${this.statsUrl};csv`)
     const [head = [], ...rows] = body.split('\n').map(line => line.split(','))
@@ -199,15 +212,17 @@ export class Sandbox implements AsyncDisposable {
   }
 
   /**
-   * Changes the template file. When HAProxy uses it, responses have `generation` in a header.
+   * Writes the template file. Once HAProxy uses the new template, responses carry `generation` in the
+   * `x-generation` header.
+   * @param flaw Text to append to the template, to make it invalid on purpose.
    */
   writeTemplate(generation: number, flaw = ''): void {
     replaceFile(this.#templatePath, carefulTemplate(generation) + flaw)
   }
 
   /**
-   * Installs HAProxy's program where `startBalancer` finds it, or replaces it there, as an
-   * upgrade does.
+   * Copies the HAProxy executable to where `startBalancer` looks for it. An existing copy is replaced,
+   * as in a package upgrade.
    */
   installHaproxy(from: string): void {
     const path = join(this.directory, 'haproxy')
@@ -215,7 +230,7 @@ export class Sandbox implements AsyncDisposable {
     renameSync(`${path}.new`, path)
   }
 
-  /** HAProxy's master, as the balancer's agent knows it. */
+  /** Returns HAProxy's master process, as reported by the load balancer's agent. */
   async haproxy(): Promise<ProcessIdentity> {
     const pid = (await this.balancerAgent.status()).balancer?.haproxy.pid
     const identity = pid === undefined ? undefined : identify(pid)
@@ -224,29 +239,33 @@ export class Sandbox implements AsyncDisposable {
   }
 
   /**
-   * Drains a server, as `muster drain` does. Can be called again for the same drain.
-   * @returns whether the server is empty
+   * Drains a server, as `muster drain` does. Call it repeatedly to poll the same drain.
+   * @returns True once the drain has finished.
    */
   async drain(server: SandboxServer): Promise<boolean> {
     const order = { server: server.name, user: 'prove', reason: 'muster prove' }
     return (await apiRequest(this.balancerAgent.socket, 'POST /v1/drain', order)).done
   }
 
-  /** Undoes the drain. Can be called again. @returns whether the server is no longer drained */
+  /**
+   * Undoes a server's drain. Safe to call repeatedly.
+   * @returns True if the server is no longer drained.
+   */
   async undrain(server: SandboxServer): Promise<boolean> {
     const { socket } = this.balancerAgent
     const target = { server: server.name }
     const order = { ...target, user: 'prove' }
     await apiRequest(socket, 'DELETE /v1/drain', order).catch((failure: unknown) => {
-      if (!(failure instanceof NotFoundError)) throw failure // undone before, or the balancer is silent
+      // The drain was already undone, or the load balancer didn't respond.
+      if (!(failure instanceof NotFoundError)) throw failure
     })
     const { drains, silent } = await apiRequest(socket, 'GET /v1/drains', target)
     return drains.length === 0 && silent.length === 0
   }
 
   /**
-   * Copies the logs and HAProxy's file to a directory that outlives the sandbox. @returns the
-   * directory
+   * Copies the logs and HAProxy's configuration to a directory that outlives the sandbox, and returns
+   * that directory's path.
    */
   keepLogs(): string {
     const kept = mkdtempSync(join(tmpdir(), 'muster-prove-logs-'))
@@ -256,20 +275,20 @@ export class Sandbox implements AsyncDisposable {
     return kept
   }
 
-  /** Starts a server's agent again. Its web server still runs. */
+  /** Restarts a server's agent while its web server is still running. */
   restartAgent(server: SandboxServer): void {
     server.agent = this.#runAgent(server.name, server.host)
   }
 
-  /** Starts a stopped server again. */
+  /** Restarts a stopped server, and adds it back to `servers`. */
   returnServer(server: SandboxServer): void {
     this.restartAgent(server)
     this.servers.push(server)
   }
 
   /**
-   * Ends an agent by a handover. Its HAProxy and its services keep running. Resolves when the
-   * agent has ended.
+   * Stops an agent with a handover, which leaves its HAProxy and services running. Resolves when the
+   * agent has exited.
    */
   async handOver(agent: SandboxAgent): Promise<void> {
     await apiRequest(agent.socket, 'POST /v1/handover')
@@ -282,7 +301,10 @@ export class Sandbox implements AsyncDisposable {
     await untilGone(this.#clock, [server.agent.process.identity])
   }
 
-  /** Freezes a server and its agent with SIGSTOP. @returns a function that lets them continue */
+  /**
+   * Freezes a server and its agent with SIGSTOP.
+   * @returns A function that resumes them.
+   */
   async freeze(server: SandboxServer): Promise<() => void> {
     const web = await this.webOf(server)
     const all = [web, server.agent.process.identity].filter(identity => identity !== undefined)
@@ -293,8 +315,8 @@ export class Sandbox implements AsyncDisposable {
   }
 
   /**
-   * Stops a server with SIGTERM: its agent drains, leaves and ends. Resolves when the agent has
-   * ended.
+   * Sends SIGTERM to a server's agent, which drains the server and leaves the cluster. Resolves when
+   * the agent has exited.
    */
   async stopServer(server: SandboxServer): Promise<void> {
     this.#forget(server)
@@ -303,8 +325,8 @@ export class Sandbox implements AsyncDisposable {
   }
 
   /**
-   * Kills the web process with SIGKILL. Its agent starts another one. @returns the killed
-   * process, when it is gone
+   * Kills a server's web process with SIGKILL, after which its agent starts a new one.
+   * @returns The killed process, once it is gone.
    */
   async killWeb(server: SandboxServer): Promise<ProcessIdentity> {
     const web = await this.webOf(server)
@@ -326,26 +348,33 @@ export class Sandbox implements AsyncDisposable {
     await untilGone(this.#clock, all)
   }
 
-  /** Starts an agent with any configuration, which `killHost` can kill with all its processes. */
+  /**
+   * Starts an agent with a custom configuration. `killHost` can later kill the agent together with all
+   * of its processes.
+   */
   addHost(name: string, host: number, config: AgentSections): SandboxAgent {
     return this.#startAgent(name, host, config, { [HOST_MARK]: `${this.#config.run}/${name}` })
   }
 
-  /** Kills an agent of `addHost` and all its processes with SIGKILL. Resolves when they are gone. */
+  /**
+   * Kills an agent that was started by `addHost`, and all of its processes, with SIGKILL. Resolves when
+   * they are gone.
+   */
   async killHost({ name, process: { identity } }: SandboxAgent): Promise<void> {
-    signalProcess(identity, 'SIGSTOP') // or it would tell the balancer that its replicas have died
+    // Freeze the agent first, or it would tell the load balancer that its replicas died.
+    signalProcess(identity, 'SIGSTOP')
     const all = processesWith(HOST_MARK, `${this.#config.run}/${name}`)
     for (const member of all) signalProcess(member, 'SIGKILL')
     await untilGone(this.#clock, all)
   }
 
-  /** Kills the balancer's agent with SIGKILL. HAProxy keeps running. */
+  /** Kills the load balancer's agent with SIGKILL. HAProxy keeps running. */
   async killBalancerAgent(): Promise<void> {
     signalProcess(this.balancerAgent.process.identity, 'SIGKILL')
     await untilGone(this.#clock, [this.balancerAgent.process.identity])
   }
 
-  /** The web process of a server. Undefined while there is none. */
+  /** Returns a server's web process, or undefined if none is running. */
   async webOf(server: SandboxServer): Promise<ProcessIdentity | undefined> {
     if (server.plain !== undefined) return server.plain.identity
     const status = await server.agent.status()
@@ -353,13 +382,16 @@ export class Sandbox implements AsyncDisposable {
     return pid === undefined ? undefined : identify(pid)
   }
 
-  /** The last lines of an agent's log. */
+  /** Returns the last lines of an agent's log. */
   lastLinesOf(name: string, lines = 15): string {
     const text = readFileSync(this.#logOf(name), 'utf8').trimEnd()
     return text.split('\n').slice(-lines).join('\n')
   }
 
-  /** The IDs of the POSTs that the sample applications have executed, once for each execution. */
+  /**
+   * Returns the IDs of the POST requests that the sample applications executed. An ID appears once for
+   * each execution.
+   */
   executed(): string[] {
     return readdirSync(this.directory)
       .filter(name => name.endsWith('.ledger'))
@@ -367,7 +399,8 @@ export class Sandbox implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    // A child that has only just been forked doesn't have the mark yet, so the sweep alone could miss it.
+    // Kill the direct children first. A child that was only just forked doesn't have the `MARK`
+    // environment variable yet, so `sweep` could miss it.
     await Promise.all(this.#children.map(child => child.end('SIGKILL')))
     await sweep(this.#config.run, this.directory, this.#clock)
   }
@@ -394,7 +427,7 @@ export class Sandbox implements AsyncDisposable {
       api: { socket: join(directory, API_SOCKET) },
     }
     mkdirSync(directory, { recursive: true })
-    writeFileSync(join(directory, 'muster.yaml'), JSON.stringify(config, undefined, 2)) // JSON is YAML
+    writeFileSync(join(directory, 'muster.yaml'), JSON.stringify(config, undefined, 2)) // JSON is valid YAML.
     return this.#runAgent(name, host, env)
   }
 
@@ -413,7 +446,10 @@ export class Sandbox implements AsyncDisposable {
     }
   }
 
-  /** `setsid` keeps Ctrl-C away from the program, and `nice` undoes the priority that the load generator takes. */
+  /**
+   * Starts a program in the sandbox. `setsid` keeps Ctrl-C from reaching the program, and `nice` resets
+   * the raised priority that it would inherit from the load generator.
+   */
   #run(name: string, command: readonly string[], env: Record<string, string>): ChildProgram {
     const detached = ['nice', '-n', `${0 - getPriority()}`, 'setsid', ...command]
     const child = new ChildProgram(detached, { ...env, [MARK]: this.#config.run }, this.#logOf(name))
@@ -437,7 +473,7 @@ export class Sandbox implements AsyncDisposable {
     return { web: { slots: SLOTS, check: { http: '/' }, timeouts: { queue: `${this.#queueMs}ms` } } }
   }
 
-  /** The tags of a member in the plain form. */
+  /** Returns the tags with which a plain Serf agent announces a web server. */
   #plainTags(weight: number): Record<string, string> {
     return { role: 'backend', port: String(this.ports.web), weight: String(weight) }
   }
@@ -472,7 +508,7 @@ export class Sandbox implements AsyncDisposable {
     throw new Error('this machine has no free loopback address left')
   }
 
-  /** Changes an agent's configuration file, and tells the agent. */
+  /** Changes an agent's configuration file, and sends SIGHUP so that the agent reloads it. */
   #rewrite(
     { directory, process: { identity } }: SandboxAgent,
     change: (config: WrittenConfig) => void,

@@ -1,17 +1,20 @@
 /**
- * An application with worker slots, like gunicorn or PHP-FPM. A request for `/work` holds a worker
- * for a fixed time, as if it waited for a database. So a replica can be full while it needs almost no
- * CPU. Other paths need no worker, and answer with an `AppStart`.
+ * A sample application with a fixed number of workers, like gunicorn or PHP-FPM. A request for `/work`
+ * occupies a worker for a fixed time, as if it were waiting for a database. A replica can therefore be
+ * saturated while using almost no CPU. Other paths don't need a worker, and respond with an `AppStart`.
  *
- * Environment: `HOST`, `PORT`, `SERVER_NAME` and `SERVER_LEDGER` as for src/sandbox/drivers/apps/webapp/main.ts, and
- * `WORKERS` and `WORK_MS`.
+ * It reads the environment variables `WORKERS` and `WORK_MS`, as well as `HOST`, `PORT`, `SERVER_NAME`
+ * and `SERVER_LEDGER`, which are described in src/sandbox/drivers/apps/webapp/main.ts.
  */
 import { appendFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 
-/** The start of one replica. The times are milliseconds since 1970. */
+/** When a replica started and began listening, in milliseconds since the Unix epoch. */
 export interface AppStart {
-  /** `SERVER_NAME`, a slash, and a text that no other replica has. Also in the header `x-backend-name`. */
+  /**
+   * `SERVER_NAME`, followed by a slash and a string that is unique to this replica. Also sent in the
+   * `x-backend-name` header.
+   */
   readonly name: string
   readonly startedAtMs: number
   readonly listeningAtMs: number
@@ -24,7 +27,8 @@ const waiting: (() => void)[] = []
 let idleWorkers = Number(WORKERS)
 let listeningAtMs = startedAtMs
 
-// Idle connections are the balancer's to close: one closed here could meet a request on its way.
+// Use a long keep-alive timeout so that the load balancer closes idle connections first. Closing one
+// here could race with a new request.
 const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
   response.setHeader('x-backend-name', name)
   if (!request.url?.startsWith('/work'))
@@ -40,7 +44,7 @@ const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) =>
 server.listen(Number(PORT), HOST, () => (listeningAtMs = startedAtMs + performance.now()))
 for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, () => server.close())
 
-/** Gives the oldest waiting request to an idle worker, if there are both. */
+/** Assigns the oldest waiting request to a worker, if a worker is idle. */
 function work(): void {
   const answer = idleWorkers > 0 ? waiting.shift() : undefined
   if (answer === undefined) return

@@ -1,7 +1,8 @@
 import { randomUUID } from 'node:crypto'
 import express, { type Express, type NextFunction, type Request, type Response } from 'express'
 import session from 'express-session'
-import { openLedger } from '../../../../operator/ledger/index.ts' // as a user: from 'muster/ledger'
+// Your own application would import this from 'muster/ledger'.
+import { openLedger } from '../../../../operator/ledger/index.ts'
 import { BoundedSessionStore } from './bounded-session-store.ts'
 
 declare module 'express-session' {
@@ -10,29 +11,32 @@ declare module 'express-session' {
   }
 }
 
-/** The identity that this server reports, and the file of its ledger. */
+/** The identity that this server reports in its responses, and the location of its ledger. */
 export interface WebappConfig {
-  /** Answered as `ip` and in `x-backend-ip`. */
+  /** Returned in the `ip` field and the `x-backend-ip` header. */
   readonly ip: string
-  /** Answered as `host` and in `x-backend-name`. */
+  /** Returned in the `host` field and the `x-backend-name` header. */
   readonly host: string
   readonly tag: string
   /**
-   * File to which the id of every executed POST is appended before it is answered, so that a server that is killed the next
-   * moment has still left it. Several servers may share a file. Without it, the ids are kept in memory. Either way
-   * `GET /.muster/ledger` tells them.
+   * The file to which the ID of every executed POST is appended. The ID is written before the response
+   * is sent, so that it is recorded even if the server is killed right afterwards. Several servers may
+   * share a file. Without a file, the IDs are kept in memory. In both cases, `GET /.muster/ledger`
+   * lists them.
    */
   readonly ledgerPath?: string
 }
 
 /** Longest delay that `POST /delay` accepts, in milliseconds. */
 const DELAY_MS_MAX = 600_000
-/** Ids are printable and short, so that one line of the ledger is one id. */
+/** IDs must be short and printable, so that each ID takes exactly one line in the ledger. */
 const ID_PATTERN = /^[\x21-\x7e]{1,128}$/
 
 /**
- * The sample application: `GET /` says who answered and how often this session came by, `POST /` does the same and leaves its
- * id in the ledger, `POST /delay` makes every later request wait.
+ * Creates the sample application.
+ * - `GET /` returns the server's identity and the number of requests in this session.
+ * - `POST /` does the same, and records the request's ID in the ledger.
+ * - `POST /delay` sets a delay for all later requests.
  */
 export function createApp(config: WebappConfig): Express {
   const app = express()
@@ -71,7 +75,8 @@ export function createApp(config: WebappConfig): Express {
   app.use(
     session({
       name: 'NODESESSID',
-      secret: 'sample', // it guards a counter; the same on every server, so that a cookie is understood by all
+      // Only protects a counter. All servers share it, so that they accept each other's cookies.
+      secret: 'sample',
       resave: false,
       saveUninitialized: true,
       store: new BoundedSessionStore(),
@@ -93,7 +98,8 @@ export function createApp(config: WebappConfig): Express {
       response: Response,
       _n: NextFunction,
     ) => {
-      // With the balancer's id, `muster logs --all-hosts --grep ID` shows this line beside its request.
+      // Log the load balancer's request ID, so that `muster logs --all-hosts --grep ID` shows this line
+      // next to the request.
       const id = request.get('x-request-id') ?? '-'
       console.error(`request ${id} has failed: ${JSON.stringify(failure.message)}`)
       response.status(failure.status ?? 500).json({ error: failure.message })
@@ -114,7 +120,10 @@ function answer(config: WebappConfig, request: Request, response: Response): voi
   })
 }
 
-/** The request's id as its sender gave it; it comes back in the response, so that a ledger can match the two. */
+/**
+ * Returns the ID that the client gave the request, or undefined if it is missing or invalid. The
+ * response echoes the ID, so that a ledger can match requests to responses.
+ */
 function idFrom(request: Request): string | undefined {
   const body: unknown = request.body
   const inBody = typeof body === 'object' && body !== null && 'id' in body ? body.id : undefined

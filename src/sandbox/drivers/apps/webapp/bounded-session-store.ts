@@ -1,9 +1,15 @@
 import session from 'express-session'
 
-/** About 300 bytes each; clients that never send their cookie back would otherwise fill the memory. */
+/**
+ * The maximum number of sessions, at about 300 bytes each. Without a limit, clients that never send
+ * their cookie back would fill up the memory.
+ */
 const SESSIONS_MAX = 10_000
 
-/** Sessions in memory, the longest unused forgotten first; express-session's own MemoryStore grows without end. */
+/**
+ * An in-memory session store that evicts the least recently used session. It replaces express-session's
+ * `MemoryStore`, which grows without limit.
+ */
 export class BoundedSessionStore extends session.Store {
   readonly #sessions = new Map<string, string>()
 
@@ -13,7 +19,7 @@ export class BoundedSessionStore extends session.Store {
   }
 
   override set(id: string, data: session.SessionData, done?: (failure?: unknown) => void): void {
-    this.#sessions.delete(id) // to the end of the map's order
+    this.#sessions.delete(id) // Delete first, so that the session moves to the end of the map.
     this.#sessions.set(id, JSON.stringify(data))
     const [longestUnused] = this.#sessions.keys()
     if (this.#sessions.size > SESSIONS_MAX && longestUnused !== undefined)

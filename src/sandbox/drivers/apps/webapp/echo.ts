@@ -1,10 +1,13 @@
 import type { Server } from 'node:http'
 import { WebSocketServer } from 'ws'
 
-/** Longest message that is sent back. */
+/** The maximum size of a message that is echoed. */
 const MESSAGE_BYTES_MAX = 16 * 1024
 
-/** A WebSocket at `/ws` that sends back whatever it is sent, and says at the opening who answers. */
+/**
+ * Adds a WebSocket endpoint at `/ws` that echoes every message. The handshake's response headers
+ * identify the server.
+ */
 export function addEcho(
   server: Server,
   identity: { readonly ip: string; readonly host: string },
@@ -15,7 +18,7 @@ export function addEcho(
   )
   sockets.on('connection', socket => {
     socket.on('message', (data, isBinary) => socket.send(data, { binary: isBinary }))
-    socket.on('error', () => socket.terminate()) // nonsense, or too long
+    socket.on('error', () => socket.terminate()) // The client sent an invalid or oversized message.
   })
   server.on('upgrade', (request, socket, head) => {
     socket.on('error', () => socket.destroy())

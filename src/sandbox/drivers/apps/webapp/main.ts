@@ -1,9 +1,13 @@
 /**
- * Starts the sample application.
- *
- * Environment: `PORT` (3000), `HOST` (address to listen on; all), `SERVER_IP` (first address of this machine), `SERVER_NAME`
- * (host name), `SERVER_TAG` (empty), `SERVER_LEDGER` (file for the ids of executed POSTs; memory), `SERVER_DIES_AT_ONCE` (1: SIGTERM
- * ends it in the middle of whatever it is doing, as programs do that know no better; not).
+ * Starts the sample application. It reads these environment variables:
+ * - `PORT`: the port to listen on. Default: 3000.
+ * - `HOST`: the address to listen on. Default: all addresses.
+ * - `SERVER_IP`: the IP address to report. Default: this machine's first address.
+ * - `SERVER_NAME`: the name to report. Default: the host name.
+ * - `SERVER_TAG`: the tag to report. Default: empty.
+ * - `SERVER_LEDGER`: the file for the IDs of executed POST requests. Default: keep them in memory.
+ * - `SERVER_DIES_AT_ONCE`: if `1`, SIGTERM kills the process immediately, like a program without
+ *   graceful shutdown.
  */
 import { createServer } from 'node:http'
 import { hostname, networkInterfaces } from 'node:os'
@@ -22,7 +26,8 @@ const app = createApp({
   ...(env['SERVER_LEDGER'] ? { ledgerPath: env['SERVER_LEDGER'] } : {}),
 })
 
-// Idle connections are the balancer's to close: one closed here could meet a request on its way.
+// Use a long keep-alive timeout so that the load balancer closes idle connections first. Closing one
+// here could race with a new request.
 const server = createServer({ keepAliveTimeout: 75_000 }, app)
 addEcho(server, identity)
 server.on('error', failure => {
@@ -31,7 +36,7 @@ server.on('error', failure => {
 })
 server.listen(port, env['HOST'], () => console.log(`listening on ${env['HOST'] ?? '*'}:${port}`))
 
-// What is being answered is answered; then there is nothing left to wait for and the process ends.
+// Shut down gracefully: stop accepting connections, and exit once the open requests have finished.
 if (env['SERVER_DIES_AT_ONCE'] !== '1')
   for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => server.close())
 
