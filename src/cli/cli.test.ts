@@ -121,7 +121,10 @@ test('wrong usage gives exit status 2, a missing agent 3, and other errors 1', (
   ).toEqual([2, 3, 1])
 })
 
-/** Returns the agent of web-1. `routes` has its handlers, whose responses need not be complete. */
+/**
+ * Returns a fake API backend for the agent web-1. `routes` contains its handlers, whose responses may
+ * omit fields.
+ */
 function backendOf(routes: object): ApiBackend {
   return { node: 'web-1', ask: expect.unreachable, handlers: routes, ...routes }
 }
@@ -145,7 +148,10 @@ test('a request that the agent refuses as invalid, or a wrong configuration, cou
   ])
 })
 
-/** Runs a command against an agent with these responses. @returns its output and its exit code */
+/**
+ * Runs a command against a fake agent whose handlers are `routes`.
+ * @returns the command's stdout, stderr and exit code
+ */
 async function toldBy(routes: object, run: (socket: string) => Promise<void>) {
   const folder = mkdtempSync(join(tmpdir(), 'muster-cli-'))
   const socketPath = join(folder, 'a.sock')
@@ -380,7 +386,12 @@ test('the agent continues when nobody reads its log any more', async () => {
   expect(out.listenerCount('error')).toBe(1)
 })
 
-/** This agent holds 10.0.0.50 and 10.0.0.51, and lb-2 holds 10.0.0.52. @param refused cannot move */
+/**
+ * Returns API handlers for a cluster in which this agent holds the virtual IPs 10.0.0.50 and 10.0.0.51,
+ * and lb-2 holds 10.0.0.52.
+ * @param moved Collects the virtual IPs that were moved.
+ * @param refused A virtual IP that the agent refuses to move.
+ */
 function threeAddresses(moved: string[], refused?: string) {
   const balancers = [{ name: 'web-1' }, { name: 'lb-2' }]
   const addresses = ['web-1', 'web-1', 'lb-2'].map((name, index) => ({

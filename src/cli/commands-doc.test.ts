@@ -6,7 +6,7 @@ const { commands } = await wholeProgram()
 const lines = readFileSync(new URL('../../docs/reference/commands.md', import.meta.url), 'utf8').split(
   '\n',
 )
-/** Options that many commands have; docs/reference/commands.md describes them once. */
+/** Options that many commands share. docs/reference/commands.md describes them only once. */
 const SHARED = [
   '-output',
   '-o',
@@ -24,8 +24,8 @@ const SHARED = [
 const isIn = (text: string) => (flag: string) => new RegExp(`(?<![\\w-])-?${flag}(?![\\w-])`).test(text)
 
 /**
- * Returns a command's flags. Long flags have one dash, because docs/reference/commands.md can use one or
- * two.
+ * Returns a command's flags. Long flags are returned with a single dash, because
+ * docs/reference/commands.md may write them with one dash or two.
  */
 function flagsOf(name: string): string[] {
   const options = commands.find(command => command.name() === name)?.options ?? []

@@ -7,7 +7,7 @@ try {
   await runMuster(withTwoDashes(process.argv.slice(2)))
 } catch (error) {
   if (error instanceof CommanderError) {
-    const hasNoArguments = process.argv.length <= 2 // then Commander has printed the help
+    const hasNoArguments = process.argv.length <= 2 // in which case Commander has printed the help
     process.exitCode = error.exitCode === 0 || hasNoArguments ? EXIT.ok : EXIT.usage
   } else {
     fail(error)

@@ -57,7 +57,8 @@ test.each(['status', 'logs', 'members', 'backup', 'volumes'])(
   name => {
     const { stderr } = spawnSync(process.execPath, [MUSTER, name], {
       cwd: folderWith({}),
-      env: { PATH: '/nonexistent' }, // without systemctl, so that an installed agent doesn't count
+      // Hides `systemctl`, so that an agent installed on this machine doesn't affect the test.
+      env: { PATH: '/nonexistent' },
       encoding: 'utf8',
     })
     expect(stderr).toContain("in your application's directory")

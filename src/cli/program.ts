@@ -16,7 +16,10 @@ interface ListedCommand {
   readonly load: () => Promise<{ readonly command: CommandSpec }>
 }
 
-/** The groups of `muster help --all` and of docs/reference/commands.md, in their order. */
+/**
+ * The groups of commands, in the order in which `muster help --all` and docs/reference/commands.md list
+ * them.
+ */
 const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
   "In an application's directory": [
     {
@@ -253,7 +256,10 @@ export const COMMON_COMMANDS: readonly string[] = [
   'init',
 ]
 
-/** Runs the command that `args` name. @throws UsageError, CommanderError, and the errors of the command */
+/**
+ * Runs the command that `args` specifies.
+ * @throws UsageError, CommanderError, or any error from the command itself
+ */
 export async function runMuster(args: readonly string[]): Promise<void> {
   const muster = await program(name => name === commandNameIn(args))
   const names = muster.commands.map(command => command.name())
@@ -271,7 +277,9 @@ function shortenHelp(muster: Command): void {
     .addHelpText('after', "To see a command's options:  muster COMMAND --help")
 }
 
-/** Loads all commands with their options. Only the completion needs that. */
+/**
+ * Builds the program with the options of every command loaded. Only shell completion needs all of them.
+ */
 export function wholeProgram(): Promise<Command> {
   return program(() => true)
 }
@@ -285,7 +293,8 @@ async function program(isNeeded: (name: string) => boolean): Promise<Command> {
       if (isNeeded(command.name())) define(command, (await load()).command)
     }
   }
-  // Only `muster deploy` uses it, so the help and the completion leave it out.
+  // `muster receive` is only called by `muster deploy`, so it is left out of the help and of shell
+  // completion.
   if (isNeeded('receive') && !isNeeded('status'))
     define(muster.command('receive <application>'), (await import('./commands/receive.ts')).command)
   return muster.helpCommand('help [command]', 'print help for a command; --all lists all commands')
@@ -336,7 +345,8 @@ function define(command: Command, spec: CommandSpec): void {
   for (const each of [...spec.options, ...output, ...CONNECTION_OPTIONS[spec.connection]])
     command.addOption(each)
   if (spec.remote !== undefined) addRemoteOptions(command)
-  // Only for the completion. The command checks its arguments itself, and says more than Commander.
+  // The choices are only set for shell completion. The command validates its own arguments, because it
+  // can give better error messages than Commander.
   const [first] = command.registeredArguments
   if (first !== undefined && spec.choices !== undefined) first.argChoices = [...spec.choices]
   if (spec.notes !== undefined) command.addHelpText('after', `\n${spec.notes}`)
@@ -347,7 +357,7 @@ function define(command: Command, spec: CommandSpec): void {
   command.action(async () => {
     if (spec.remote !== undefined && (await isForApplication(command.opts())))
       return await (await import('./client/remote-commands.ts')).runRemotely(command, spec.remote)
-    // If no agent answers, `run` throws the error.
+    // If the agent still doesn't respond after this wait, `spec.run` throws the connection error.
     if (spec.connection === 'api')
       await (await import('./client/wait-for-agent.ts')).waitForAgent(command.opts())
     try {
@@ -367,7 +377,11 @@ function addRemoteOptions(command: Command): void {
     .addOption(option('--host <HOST>', "choose which of the application's hosts runs the command"))
 }
 
-/** True in an application's folder, unless the user has named an agent. Also true if an option needs such a folder. */
+/**
+ * Returns true if the command should run on the application's hosts. That is the case in an
+ * application's directory, unless the user specified an agent to connect to. `--file`, `--host` and
+ * `MUSTER_FILE` also select the application's hosts.
+ */
 async function isForApplication(options: OptionValues): Promise<boolean> {
   const { file, host, socket, rpcAddr } = options
   if ((file ?? host) !== undefined) return true

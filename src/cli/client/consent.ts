@@ -1,4 +1,7 @@
-/** Gets the operator's consent for the refusals that have tokens (docs/decisions/0080). */
+/**
+ * Asks the operator to confirm refused changes, for refusals that can be overridden with a token
+ * (docs/decisions/0080).
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { isMap, parseDocument } from 'yaml'
 import { APPLICATION_FILE, type ApplicationSpec } from '../../application/index.ts'
@@ -9,12 +12,18 @@ import { printMessage } from '../output/output.ts'
 
 const STOP = 'stop'
 
-/** Returns the tokens that `--yes` stands for. It answers only the question of a restore or an import itself. */
+/**
+ * Returns the tokens that `--yes` implies. That flag only confirms replacing a volume's contents, which
+ * is the purpose of a restore or an import.
+ */
 export function findImpliedTokens(refusals: readonly Refusal[]): string[] {
   return refusals.flatMap(refusal => (refusal.code === 'volume-replaced' ? refusal.token : []))
 }
 
-/** True if answers in a terminal can lift all of these refusals. */
+/**
+ * Returns true if a terminal is available, and the operator can resolve every one of these refusals by
+ * answering a prompt.
+ */
 export function canAsk(refusals: readonly Refusal[]): boolean {
   return (
     hasTerminal() &&
@@ -24,8 +33,9 @@ export function canAsk(refusals: readonly Refusal[]): boolean {
 }
 
 /**
- * Asks about each refusal, after `show` has printed it. An answer can also change `muster.yaml`.
- * @returns the accepted tokens, or undefined if the operator declines one
+ * Prints each refusal with `show`, and asks the operator how to proceed. Some answers modify
+ * `muster.yaml`.
+ * @returns the accepted tokens, or undefined if the operator chooses to stop
  */
 export async function askForConsent(
   refusals: readonly Refusal[],
@@ -33,7 +43,8 @@ export async function askForConsent(
   show: (refusal: Refusal) => void,
 ): Promise<string[] | undefined> {
   const tokens: string[] = []
-  // A choice among snapshots includes going on without them, so it comes first and may settle another refusal.
+  // A prompt that offers a choice of snapshots also offers to continue without the data. Collect the
+  // tokens for that option, so that another refusal with the same token doesn't get a separate prompt.
   const offered = refusals.flatMap(refusal =>
     'choices' in refusal && 'token' in refusal ? refusal.token : [],
   )
@@ -48,7 +59,10 @@ export async function askForConsent(
   return tokens
 }
 
-/** Offers to write the hosts of some services into the file. @returns true if it did */
+/**
+ * Offers to pin the services to `host` by adding a `hosts` setting to `muster.yaml`.
+ * @returns true if the file was updated
+ */
 export async function offerHostsLine(
   services: readonly string[],
   host: string,
@@ -58,7 +72,10 @@ export async function offerHostsLine(
   return await offerLines(`hosts: [${host}] for ${services.join(', ')}`, paths, [host], application)
 }
 
-/** @returns a token, `STOP`, or undefined if a change to the file has removed the cause */
+/**
+ * Prompts the operator about one refusal.
+ * @returns the accepted token, `STOP`, or undefined if an edit to `muster.yaml` removed the cause
+ */
 async function askAbout(
   refusal: Refusal,
   token: string | undefined,
@@ -75,7 +92,8 @@ async function askAbout(
       choices: { ...Object.fromEntries(labels), ...others },
       default: STOP,
     })
-    return answer.replace(/^=/, '') // without that prefix, a token of digits would change its place in the list
+    // The prefix keeps the choices in order, because JavaScript sorts numeric keys first.
+    return answer.replace(/^=/, '')
   }
   if (
     refusal.code === 'volume-moves' &&
@@ -100,6 +118,9 @@ async function askAbout(
   return token !== undefined && (await agrees('Do you accept that?')) ? token : STOP
 }
 
+/**
+ * Offers to set each of `paths` to `value` in `muster.yaml`, and returns true if the file was updated.
+ */
 async function offerLines(
   description: string,
   paths: readonly string[][],

@@ -73,15 +73,24 @@ export const DEPLOY_OPTIONS = [
 interface DeployOptions extends OutputOptions {
   readonly file?: string
   readonly dryRun?: boolean
-  /** The beginning of an earlier release's id or commit. True: the release before the active one. */
+  /**
+   * The release to roll back to, given as a prefix of its ID or commit. `true` means the release before
+   * the active one.
+   */
   readonly rollbackTo?: string | true
   readonly skip?: readonly string[]
   readonly remove?: boolean
   readonly restore?: Restore
   readonly yes?: boolean
-  /** True if this command has written the file. Its name is then only that of the folder. */
+  /**
+   * True if this command just generated `muster.yaml`. The application is then simply named after the
+   * directory, so its name may clash with an existing application's.
+   */
   readonly isFirst?: boolean
-  /** True if this attempt moves the files that the command found after its deploy. It then offers that no second time. */
+  /**
+   * True if this attempt is moving files that were found after the deploy into a volume. The command
+   * then doesn't offer to move them again.
+   */
   readonly isKeeping?: boolean
   readonly dirty?: boolean
   readonly clean?: boolean
@@ -94,14 +103,22 @@ interface DeployOptions extends OutputOptions {
   readonly verbose?: boolean
 }
 
-/** Prints the progress and the end, and sets the exit status. @throws UsageError, ConfigError before it connects */
+/**
+ * Runs a deploy, rollback, restore or removal. Prints the progress and the result, and sets the exit
+ * status.
+ * @throws UsageError or ConfigError, before connecting to any host
+ */
 export async function deploy(options: DeployOptions, file = loadApplication(options)): Promise<void> {
   const next = await attempt(options, file)
   if (next === undefined) return
   await deploy({ ...options, ...next, accept: [...(options.accept ?? []), ...(next.accept ?? [])] })
 }
 
-/** @returns the options that change for another attempt, after the operator has answered a question. Undefined if the command is over */
+/**
+ * Makes one attempt at the deploy.
+ * @returns the options to change for another attempt, if the operator's answer to a prompt calls for
+ *   one. Undefined if the command is finished
+ */
 async function attempt(
   options: DeployOptions,
   file: ApplicationSpec,
@@ -114,7 +131,7 @@ async function attempt(
       : withSecrets(declared, variables(), path => readFileSync(path, 'utf8'))
   const common = commonIntentOf(application, options)
   const [pace, signal] = [paceOf(options), interruptSignal()]
-  process.umask(0o022) // the modes of the code must not depend on this computer
+  process.umask(0o022) // the file modes in a release must not depend on the user's umask
   using terminal = new Terminal(application, options)
   using deployment = new Deployment(application.name, pace, terminal, signal)
   const readIntent = async (): Promise<Intent> => {
@@ -169,7 +186,10 @@ async function attempt(
   return undefined
 }
 
-/** Returns the warnings about data that the deployed release has written outside its volumes. Never rejects. */
+/**
+ * Returns the warnings about data that the deployed release has written outside its volumes. Never
+ * rejects.
+ */
 async function lookForData(
   intent: Intent,
   deployment: Deployment,
@@ -190,7 +210,10 @@ async function lookForData(
   }
 }
 
-/** Prints the refusals, and asks about them in a terminal. @returns as `attempt` does */
+/**
+ * Prints the refusals and, in a terminal, asks the operator about them.
+ * @returns the tokens to accept in another attempt, or undefined if the command should stop
+ */
 async function answer(
   refusals: readonly Refusal[],
   steps: readonly Step[],
@@ -238,6 +261,10 @@ function paceOf({ canaryTime, parallelism, ignoreErrors }: DeployOptions) {
   }
 }
 
+/**
+ * Resolves the `--skip` arguments to host labels. Throws a UsageError if a host is unknown, or if no
+ * hosts would remain.
+ */
 function skippedOf(application: ApplicationSpec, { skip = [] }: DeployOptions): string[] {
   const all = application.hosts.map(({ destination }) => destination)
   const skipped = skip.map(name => {
@@ -249,7 +276,10 @@ function skippedOf(application: ApplicationSpec, { skip = [] }: DeployOptions): 
   return skipped
 }
 
-/** @throws DeployRefusedError, as the real run would */
+/**
+ * Prints the plan for a dry run.
+ * @throws DeployRefusedError if a real run would be refused
+ */
 function printPlan(
   { steps, refusals, notes, later, goal }: Plan,
   options: DeployOptions,
@@ -305,7 +335,10 @@ function printFirstDeployAdvice(terminal: Terminal): void {
   )
 }
 
-/** Says what runs after these steps have begun, and the command has stopped. */
+/**
+ * Describes the state in which the application is left when the command stops after starting these
+ * steps.
+ */
 function stateText(steps: readonly Step[], { wording: { application } }: Terminal): string {
   const stop = steps.find(step => step.kind === 'stop')
   if (stop !== undefined)
@@ -317,6 +350,7 @@ function stateText(steps: readonly Step[], { wording: { application } }: Termina
     : 'No host switched to the new release, so everything runs as before.'
 }
 
+/** Prints which volumes had their contents replaced, and how to get the previous contents back. */
 function printSwaps({ swapped }: Deployment, terminal: Terminal): void {
   for (const { volume, to, source, replacedId } of swapped) {
     if (source.kind === 'in-place') continue
@@ -341,7 +375,10 @@ function isLostConnection(failure: unknown): boolean {
   )
 }
 
-/** Says what runs now, checks that the site works, and sets the exit status. @returns `data` for `-o json` */
+/**
+ * Prints which release is running now, checks that the site works, and sets the exit status.
+ * @returns whether the new release is active, and the `data` to print for `-o json`
+ */
 async function finish(
   outcome: Outcome,
   { id, commit, former, entrance }: Goal,
@@ -372,7 +409,8 @@ async function finish(
   printSwaps(deployment, terminal)
   terminal.say(sentences[outcome])
   const isActive = outcome !== 'failed' && outcome !== 'unknown'
-  if (options.remove && outcome === 'unchanged') await deployment.prune() // the last removal may have been cut off
+  // The previous removal may have been interrupted.
+  if (options.remove && outcome === 'unchanged') await deployment.prune()
   const kept = options.remove && isActive ? await deployment.volumes() : undefined
   if (kept?.volumes.length) terminal.say(volumesText(kept))
   const { addresses = [], works = true } =
@@ -383,7 +421,10 @@ async function finish(
   return { isActive, data: { outcome, release, commit, addresses, steps: deployment.begun, ...kept } }
 }
 
-/** Prints the result for `-o json`. Each refusal and note also gets its sentence, as `text`. */
+/**
+ * Prints the result if the output format is JSON. Each refusal and note gets an extra `text` field with
+ * its human-readable message.
+ */
 function printData(
   { steps = [], refusals, notes, later, ...others }: Partial<Plan> & Record<string, unknown>,
   options: DeployOptions,

@@ -26,7 +26,7 @@ const gone = () => new AgentUnreachableError('/run/a.sock', { cause: new Error('
 const starting = () => new ApiResponseError(503, 'the agent is starting; ask again in a moment')
 
 /**
- * Waits up to 30 s for a drain. The agent gives these responses in order, then repeats the last
+ * Waits up to 30 s for a drain. The fake agent returns `responses` in order, and then repeats the last
  * one.
  */
 async function waitFor(...responses: (DrainList | Error)[]) {

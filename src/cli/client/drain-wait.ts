@@ -14,22 +14,25 @@ export interface DrainWaitOptions {
   readonly signal: AbortSignal
   readonly clock: Clock
   readonly printMessage: (text: string) => void
-  /** Asks the agent for the list of a server's drains. @throws the errors of `apiRequest` */
+  /**
+   * Requests the list of a server's drains from the agent.
+   * @throws the errors of `apiRequest`
+   */
   readonly requestDrains: (target: Pick<DrainReport, 'server' | 'pool'>) => Promise<DrainList>
 }
 
-/** The state of a drain when the wait for it has ended. */
+/** The state of a drain at the moment when the command stops waiting for it. */
 export interface DrainOutcome {
   /** The newest report. */
   readonly drain: DrainReport
-  /** Why the last request brought no newer report. */
+  /** Why the last request didn't return a newer report. */
   readonly problem?: string
 }
 
 /**
- * Prints the progress every 2 s until the drain is complete or undone, the time is up, or
- * Ctrl-C is pressed. The cluster stores the drain, so the local agent can restart
- * meanwhile.
+ * Prints the progress of a drain every 2 s, until the drain completes or is undone, the wait times out,
+ * or the user presses Ctrl-C. The drain is stored in the cluster, so the local agent can restart in the
+ * meantime.
  */
 export async function waitForDrain(
   drain: DrainReport,
@@ -50,13 +53,19 @@ export async function waitForDrain(
   return current
 }
 
-/** Returns 0 for a complete drain, 1 if somebody has undone it, and otherwise 5. */
+/**
+ * Returns the command's exit status: 0 if the drain is complete, 1 if somebody undid it, and 5 if it is
+ * still in progress.
+ */
 export function drainExitCode({ done, takenBack }: DrainReport): number {
   if (takenBack) return EXIT.failed
   return done ? EXIT.ok : EXIT.timedOut
 }
 
-/** Returns a message for the end of the command: the drain stays active on the balancers. */
+/**
+ * Returns a message telling the user that the drain stays active on the load balancers after the
+ * command exits.
+ */
 export function drainRemainsText({ server, balancers }: DrainReport): string {
   const names = balancers.filter(({ confirmed }) => confirmed).map(({ name }) => name)
   const list = names.length === 0 ? '' : ` (${joinNames(names)})`
@@ -72,9 +81,8 @@ async function askAgain(previous: DrainReport, options: DrainWaitOptions): Promi
     const { drains, answered } = await options.requestDrains(previous)
     const drain = drains.find(({ pool }) => pool === previous.pool)
     if (drain !== undefined) return { drain }
-    // The drain is not listed. If a balancer of the previous report has answered, somebody
-    // has undone the drain. Otherwise, the local agent may have restarted and not know the
-    // balancers yet.
+    // The drain isn't listed. If a load balancer from the previous report responded, somebody undid the
+    // drain. Otherwise, the local agent may have restarted and not discovered the load balancers yet.
     const isUndone = previous.balancers.some(({ name }) => answered.includes(name))
     if (isUndone) return { drain: { ...previous, takenBack: true } }
     return { drain: previous, problem: 'no load balancer has reported its progress yet' }

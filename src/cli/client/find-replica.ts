@@ -3,19 +3,25 @@ import { apiRequest, NotFoundError } from '../../cluster/api/index.ts'
 import { replicaNumber } from '../../host/supervisor/index.ts'
 import { resolveHostName } from './member-name.ts'
 
-/** A replica, by the name that it has on its host. */
+/** A replica, identified by its host and its name on that host. */
 export interface Replica {
   readonly node: string
-  /** For example `web.2`. The first replica of a host has the name of the service. */
+  /**
+   * The replica's name, such as `web.2`. The first replica on a host has the same name as the service.
+   */
   readonly service: string
-  /** True if `service` also stands for other replicas of this host. */
+  /**
+   * True if `service` is also the name of a service with more replicas on this host, so that the name
+   * alone is ambiguous.
+   */
   readonly hasOthers: boolean
 }
 
 /**
- * Finds the replica that balancers call `HOST:PORT`, by asking that host.
- * @returns undefined if `name` has another form
- * @throws NotFoundError if no service of the host has the port
+ * Finds the replica behind a server name of the form `HOST:PORT`, as load balancers use it, by asking
+ * that host.
+ * @returns undefined if `name` doesn't have that form
+ * @throws NotFoundError if no service on the host uses the port
  */
 export async function findReplica(socket: string, name = ''): Promise<Replica | undefined> {
   const [, host, port] = /^(.+):(\d+)$/.exec(name) ?? []

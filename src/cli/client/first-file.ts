@@ -1,4 +1,7 @@
-/** Writes an application's first file. On a terminal, it asks what the repository does not declare. */
+/**
+ * Generates an application's initial `muster.yaml`. In a terminal, it asks the user for whatever can't
+ * be detected from the repository.
+ */
 import { appendFileSync, chmodSync, existsSync, writeFileSync } from 'node:fs'
 import { basename, posix, resolve } from 'node:path'
 import {
@@ -49,15 +52,20 @@ export interface FirstFileOptions {
   readonly dirty?: boolean
 }
 
-/** The first round asks only what has no safe default. The user can then review the environment variables, or everything. */
+/**
+ * A round of questions. The first round only asks for settings that have no safe default. The user can
+ * then review the environment variables, or all settings.
+ */
 type Round = 'first' | 'variables' | 'all'
 
 const EXAMPLE = { hosts: 'root@203.0.113.10', domain: 'shop.example.org' }
 const NO_DOMAIN = `is not a single domain, such as ${EXAMPLE.domain}. You can add more to ${APPLICATION_FILE} later. If you have no domain, enter "none"`
 
 /**
- * Writes `muster.yaml`, and its secrets into `.env.muster`. With `dryRun`, it only prints the file.
- * @returns undefined if the user wants no deploy now. `isFirst` is false if the hosts have the application already
+ * Generates `muster.yaml`, and saves its secrets in `.env.muster`. With `dryRun`, it only prints the
+ * proposed file.
+ * @returns undefined if the user doesn't want to deploy now. `isFirst` is false if the application
+ *   already exists on the hosts
  * @throws UsageError
  */
 export async function writeFirstFile(
@@ -91,7 +99,10 @@ export async function writeFirstFile(
   }
 }
 
-/** Returns exactly the files that the deploy will send, and says which others it won't. */
+/**
+ * Exports exactly the files that the deploy will send, and tells the user about uncommitted changes
+ * that will be left out.
+ */
 async function readSentFiles(folder: string, isDirty: boolean): Promise<Project> {
   const { changed } = await exportCommit(folder, isDirty).catch((failure: unknown) => {
     if (!(failure instanceof DeployRefusedError)) throw failure
@@ -108,7 +119,10 @@ async function readSentFiles(folder: string, isDirty: boolean): Promise<Project>
   return projectIn(folder)
 }
 
-/** Returns the function that asks in each round. A later round offers the earlier answers, and keeps those that it doesn't review. */
+/**
+ * Returns a factory that creates the prompt function for each round. Later rounds offer earlier answers
+ * as defaults, and reuse them for questions that are not under review.
+ */
 function rememberAnswers() {
   const answers = new Map<string, string>()
   const askIn = (round: Round) => async (question: Question) => {
@@ -152,7 +166,11 @@ function lastQuestionOf({ open }: Draft): Question {
   }
 }
 
-/** A new key would lock the running application out of its own data. */
+/**
+ * Returns the names and values of the generated secrets that should be added to `.env.muster`. If the
+ * application already exists on the hosts, the user is asked first, because a new key could lock the
+ * application out of its data.
+ */
 async function secretsToSave(draft: Draft, isInUse: boolean): Promise<[string, string][]> {
   const { saved, exported } = draft.laptop
   const names = Object.keys(draft.secrets).filter(name => draft.text().includes(`\${${name}}`))
@@ -175,6 +193,10 @@ async function secretsToSave(draft: Draft, isInUse: boolean): Promise<[string, s
   return Object.entries(draft.secrets).filter(([name]) => lacking.includes(name))
 }
 
+/**
+ * Determines the application's name, hosts and domain. `isInUse` is true if the hosts already have an
+ * application with that name.
+ */
 async function siteOf(options: FirstFileOptions): Promise<{ site: Site; isInUse: boolean }> {
   const { hosts, domain: given } = await placeOf(options)
   const domain = given.replace('*.', '')
@@ -241,6 +263,10 @@ async function placeOf(options: FirstFileOptions): Promise<{ hosts: string[]; do
   return { hosts, domain }
 }
 
+/**
+ * Normalizes a domain that the user entered. Returns `*` for an empty answer or `none`, and undefined
+ * if the answer isn't a single domain.
+ */
 function domainOf(answer: string): string | undefined {
   const domain =
     answer
@@ -250,6 +276,10 @@ function domainOf(answer: string): string | undefined {
   return isDomainWithPath(domain) && splitDomain(domain).path === '' ? domain : undefined
 }
 
+/**
+ * Saves the secrets in `.env.muster`, makes git ignore that file, and creates `muster.yaml` and the
+ * draft's other files unless they exist.
+ */
 async function write(
   draft: Draft,
   secrets: readonly [string, string][],

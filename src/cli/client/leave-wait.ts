@@ -6,7 +6,10 @@ import { printMessage } from '../output/output.ts'
 const FIRST_POLL_MS = 1_000
 const POLL_MS = 2_000
 
-/** Prints the connections that a leaving balancer still has, until `signal` is aborted. Never throws. */
+/**
+ * Prints the connections that a load balancer still has while it leaves the cluster, until `signal` is
+ * aborted. Never throws.
+ */
 export async function printConnections(
   socket: string,
   node: string,
@@ -14,7 +17,7 @@ export async function printConnections(
 ): Promise<void> {
   let printed = ''
   const print = async () => {
-    // The request fails when the agent has left.
+    // The request fails once the agent has left the cluster, so ignore errors.
     const list = await apiRequest(socket, 'GET /v1/addresses', {}, signal).catch(() => undefined)
     const lines = (list?.addresses ?? []).flatMap(({ ip, active, balancers }) => {
       const own = balancers.find(({ name }) => name === node)

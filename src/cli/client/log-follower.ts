@@ -4,18 +4,24 @@ import type { LogPrinter } from './log-printer.ts'
 import type { HostLogSource } from './log-source.ts'
 import { printMessage } from '../output/output.ts'
 
-/** How long an agent may wait for a new line before it answers. */
+/** How long an agent may wait for a new log line before it responds (long polling). */
 const WAIT_MS = 5_000
 /** The pause between two requests to a host. It grows with the number of hosts. */
 const PAUSE_MS_MIN = 100
 const PAUSE_MS_PER_HOST = 5
 const RETRY_MS = 500
-/** The pause before a host that lacks the service is asked again. It may get the service later. */
+/**
+ * The delay before retrying a host that doesn't have the service, since the service may start there
+ * later.
+ */
 const NOT_FOUND_RETRY_MS = 10_000
 /** How often to look for new hosts. */
 const MEMBERS_MS = 1_000
 
-/** The key in `#silentNodes` for the local agent, which forwards the requests to all hosts. */
+/**
+ * The key in `#silentNodes` that represents the local agent, which forwards the requests to all other
+ * hosts.
+ */
 const LOCAL = ''
 
 /** Follows the logs of one or more hosts, and prints their new lines until `signal` is aborted. */
@@ -26,7 +32,10 @@ export class LogFollower {
   readonly #following = new Map<string | undefined, Promise<void>>()
   readonly #silentNodes = new Set<string>()
 
-  /** @param sinceMs the time from which a host's log is read, until that host has first answered */
+  /**
+   * Creates a follower. Hosts are added with `add`.
+   * @param sinceMs the time from which each host's log is read, until that host first responds
+   */
   constructor(printer: LogPrinter, sinceMs: number, signal: AbortSignal) {
     this.#printer = printer
     this.#sinceMs = sinceMs
@@ -38,7 +47,10 @@ export class LogFollower {
     this.#following.set(source.node, this.#follow(source))
   }
 
-  /** Also follows hosts that join the cluster later. */
+  /**
+   * Watches for hosts that join the cluster, and follows their logs too. Runs until `signal` is
+   * aborted.
+   */
   async addNewHosts(socket: string, sourceOf: (node: string) => HostLogSource): Promise<void> {
     while (!this.#signal.aborted) {
       await sleep(systemClock, MEMBERS_MS, this.#signal).catch(() => undefined)
@@ -70,7 +82,7 @@ export class LogFollower {
     return Math.max(PAUSE_MS_MIN, this.#following.size * PAUSE_MS_PER_HOST)
   }
 
-  /** Prints a message if an agent does not answer, but only once for each outage. */
+  /** Prints a message if an agent doesn't respond, but only once per outage. */
   #reportOutage({ node = '', failure }: HostLogSource): void {
     if (failure === undefined) {
       this.#silentNodes.delete(node)

@@ -3,14 +3,17 @@ import { formatTime } from '../options/history-time.ts'
 import type { HostLine } from './log-source.ts'
 import { print } from '../output/output.ts'
 
-/** Prints the lines of several hosts in the order of their times, although some arrive late. */
+/** Prints the log lines of several hosts in timestamp order, even though some lines arrive late. */
 export class LogPrinter {
   readonly #formatLine: (line: HostLine) => string
   readonly #holdMs: number
   #held: { readonly line: HostLine; readonly dueMs: number }[] = []
   #timer: Timer | undefined
 
-  /** @param holdMs how long a line waits for earlier lines of other hosts */
+  /**
+   * Creates a printer.
+   * @param holdMs how long to buffer each line, in case earlier lines arrive from other hosts
+   */
   constructor(formatLine: (line: HostLine) => string, holdMs: number) {
     this.#formatLine = formatLine
     this.#holdMs = holdMs
@@ -20,7 +23,10 @@ export class LogPrinter {
     if (lines.length > 0) print(lines.map(this.#formatLine).join('\n'))
   }
 
-  /** Prints new lines after `holdMs`, so that earlier lines of other hosts can still be sorted in. */
+  /**
+   * Buffers new lines for `holdMs` before printing them, so that earlier lines from other hosts can
+   * still be printed first.
+   */
   add(lines: readonly HostLine[]): void {
     if (this.#holdMs === 0) return this.print(lines)
     const dueMs = systemClock.nowMs() + this.#holdMs
@@ -28,10 +34,10 @@ export class LogPrinter {
     if (lines.length > 0) this.#timer ??= systemClock.after(this.#holdMs, () => this.#printDue())
   }
 
-  /** Prints the lines that still wait. */
+  /** Prints all the lines that are still buffered. */
   end(): void {
     this.#timer?.cancel()
-    this.#printUntil('9') // later than all times
+    this.#printUntil('9') // sorts after every ISO timestamp
   }
 
   /** Prints the lines that have waited for `holdMs`, and all held lines with an earlier timestamp. */
@@ -50,7 +56,7 @@ export class LogPrinter {
   }
 }
 
-/** Sequences that set colours, as many programs print them. */
+/** Matches the ANSI color escape sequences that many programs print. */
 const COLOURS = /\p{Cc}\[[\d;]*m/gu
 
 /** Returns a function that formats lines such as `12:03:07.123  web-1  web  GET / 200`. */

@@ -6,17 +6,17 @@ import {
 } from '../../cluster/api/index.ts'
 
 export interface HostLine extends LogLineReport {
-  /** The host that has logged the line. Undefined without `--all-hosts`. */
+  /** The host that logged the line. Undefined without `--all-hosts`. */
   readonly node: string | undefined
 }
 
-/** Chooses the lines of a host. Default: all lines of all services. */
+/** Selects which of a host's log lines to read. By default, all lines of all services are read. */
 interface LogChoice {
   readonly service?: string | undefined
   readonly grep?: string | undefined
 }
 
-/** Says where in the log the first request starts to read. */
+/** The position in the log at which the first request starts reading. */
 export interface LogStart {
   readonly sinceMs?: number | undefined
   /** Reads only the newest `count` lines. */
@@ -28,7 +28,7 @@ export interface LogStart {
  */
 const RESPONSE_MS_MAX = 4_000
 
-/** Reads the logs of one host. After an outage, continues after the last line. */
+/** Reads the logs of one host. After an outage, it resumes from the last line that it read. */
 export class HostLogSource {
   readonly node: string | undefined
   /** Lines that were read but not printed yet. */
@@ -41,7 +41,10 @@ export class HostLogSource {
   readonly #choice: LogChoice
   #after: string | undefined
 
-  /** @param node undefined: the local node */
+  /**
+   * Creates a source for one host's logs.
+   * @param node the host to read from, or undefined for the local node
+   */
   constructor(socket: string, node: string | undefined, choice: LogChoice) {
     this.#socket = socket
     this.node = node
@@ -49,8 +52,8 @@ export class HostLogSource {
   }
 
   /**
-   * Reads the next page. Never rejects: an error is in `failure`.
-   * @param waitMs how long the agent may wait for a new line before it answers
+   * Reads the next page of lines into `lines`. Never rejects, but stores any error in `failure`.
+   * @param waitMs how long the agent may wait for a new line before it responds
    */
   async read(start: LogStart, signal: AbortSignal, waitMs = 0): Promise<void> {
     const timeout = AbortSignal.timeout(waitMs + RESPONSE_MS_MAX)
@@ -77,7 +80,7 @@ export class HostLogSource {
   }
 }
 
-/** Reads all lines that the hosts have now, in the order of their times. */
+/** Yields all the lines that the hosts currently have, merged in timestamp order. */
 export async function* linesByTime(
   sources: readonly HostLogSource[],
   start: LogStart,
@@ -86,7 +89,7 @@ export async function* linesByTime(
   while (!signal.aborted) {
     const empty = sources.filter(({ lines, hasMore }) => lines.length === 0 && hasMore)
     await Promise.all(empty.map(source => source.read(start, signal)))
-    if (empty.length > 0) continue // a page of a search can be empty, and the next one not
+    if (empty.length > 0) continue // with a search, a page can be empty even though more matches follow
     let oldest: HostLogSource | undefined
     for (const source of sources)
       if (source.lines[0] !== undefined && isBefore(source.lines[0], oldest?.lines[0])) oldest = source
@@ -96,7 +99,10 @@ export async function* linesByTime(
   }
 }
 
-/** True if `line` is older than `other`. All timestamps have one format, so they compare as text. */
+/**
+ * Returns true if `line` is older than `other`, or if there is no `other`. All timestamps have the same
+ * format, so they can be compared as strings.
+ */
 function isBefore(line: HostLine, other: HostLine | undefined): boolean {
   return other === undefined || line.at < other.at
 }

@@ -16,11 +16,12 @@ interface Member {
 const TYPED_NAME = /^(?<pool>[^/]+\/)?(?<host>[^/:]+)(?<port>:\d+)?$/
 
 /**
- * Replaces the host name in `typed` with the name of the member that has this host name. Returns `typed`
- * unchanged if no member has the host name, or if it is already the exact name of something.
+ * Replaces the host name in `typed` with the full name of the member that has this host name. Returns
+ * `typed` unchanged if no member has the host name, or if it exactly matches a member or one of
+ * `otherNames`.
  *
- * A container that was stopped and replaced stays in the member list for a day. Therefore members that
- * have left are considered only if no other member has the host name.
+ * A container that was stopped and replaced stays in the member list for a day, so members that have
+ * left are only considered if no other member has the host name.
  * @param otherNames the names of other things that the command accepts, such as pools
  * @throws UsageError if several members have the host name
  */
@@ -45,8 +46,9 @@ export function expandHostName(
 }
 
 /**
- * Applies `expandHostName` to the members that the agent knows. If the agent does not answer, the name
- * stays as it was typed, and the command's own request reports the error.
+ * Expands a short host name to a member's full name, using `expandHostName` and the agent's member
+ * list. If the agent doesn't respond, the name is returned as typed, and the command's own request
+ * reports the error.
  * @param acceptsServices true if the command also accepts the name of a pool or service
  * @throws UsageError if several members have the host name
  */

@@ -4,14 +4,17 @@ import { connectionsText } from '../../balancer/vip/sentences.ts'
 import { printMessage } from '../output/output.ts'
 
 /**
- * The progress of moving a shared address from one balancer to another. The state `returned` means that
- * the address has gone back to the first balancer.
+ * The progress of moving a virtual IP from one load balancer to another. The state `returned` means
+ * that the virtual IP moved back to the original load balancer.
  */
 export interface MoveProgress extends AddressMoved {
   readonly state: 'done' | 'waiting' | 'returned'
-  /** The connections that the former active balancer still has. Undefined: not known. */
+  /**
+   * The number of connections that the previously active load balancer still has, or undefined if
+   * unknown.
+   */
   readonly connections?: number | undefined
-  /** The state as a sentence. */
+  /** A human-readable description of the state. */
   readonly text: string
 }
 
@@ -23,12 +26,12 @@ const POLL_MS = 250
 const PRINT_MS = 2_000
 
 /**
- * Prints the progress of address moves. Ends when the former active balancers have no connections, the
- * time is up, or `signal` is aborted.
- * @param asked which balancer of each move is polled:
- * - `from`: the former active balancer. It is the first to know how many connections it has left.
- * - `to`: the new active balancer. It decides whether the next move may begin.
- * @returns the last progress of each move
+ * Waits for virtual IP moves to finish, and prints their progress. Returns when the previously active
+ * load balancers have no connections left, `waitMs` has passed, or `signal` is aborted.
+ * @param asked which load balancer to poll for each move:
+ * - `from`: the previously active one, which is the first to know how many connections it has left.
+ * - `to`: the newly active one, which decides whether the next move may begin.
+ * @returns the latest progress of each move
  */
 export async function waitForMoves(
   socket: string,

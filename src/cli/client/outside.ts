@@ -1,4 +1,7 @@
-/** `muster status` and `muster doctor` in an application's folder. They ask each balancer, and visit each domain. */
+/**
+ * Implements `muster status` and `muster doctor` when they are run in an application's directory. They
+ * query each load balancer, and send a request to each domain from the user's machine.
+ */
 import type { ApplicationSpec } from '../../application/index.ts'
 import { inspect, outsideViewOf, type Visit } from '../../deploy/index.ts'
 import { alertsText, headlineText } from '../output/alerts-text.ts'

@@ -1,4 +1,7 @@
-/** Runs the real program in an application's folder. Its `ssh` only prints what a host would run; test/e2e has the real one. */
+/**
+ * Runs the real `muster` program in an application's directory. A fake `ssh` only prints the command
+ * that a host would run. The tests in test/e2e use the real `ssh`.
+ */
 import { spawnSync } from 'node:child_process'
 import { chownSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

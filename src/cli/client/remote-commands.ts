@@ -1,4 +1,7 @@
-/** In an application's folder, the daily commands run on its hosts, by SSH. Kamal's commands do the same. */
+/**
+ * When run in an application's directory, day-to-day commands are executed on the application's hosts
+ * over SSH, as in Kamal.
+ */
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import type { Command, OptionValues } from 'commander'
@@ -20,17 +23,22 @@ import { type Remote, splitAtDashes } from '../options/command-spec.ts'
 import { interruptSignal, print, printMessage } from '../output/output.ts'
 import { filesWithOwnHosts, loadApplication, secondFileOf } from '../options/application-files.ts'
 
-/** With only these words, `muster dashboard` prints a link for a person. */
+/**
+ * If its command line contains only these arguments, `muster dashboard` prints a link to open in a
+ * browser.
+ */
 const LINK_WORDS = ['dashboard', '--view', '--output=text']
 
 /**
- * Runs a command as root on one host of the application, and passes its input, output and exit status on.
- * @throws UsageError or ConfigError before anything is changed; an error if no host answers
+ * Runs a command as root on one of the application's hosts, and forwards its input, output and exit
+ * status.
+ * @throws UsageError or ConfigError before anything is changed, or another error if no host responds
  */
 export async function runRemotely(command: Command, remote: Remote): Promise<void> {
   const application = loadApplication(command.opts())
   const [named = application.name] = command.args
-  // An application can have the name of an action.
+  // An application can have the same name as an action. A single argument with that name then means the
+  // application.
   const isOwnName = named === application.name && command.args.length < 2
   if (remote.actions?.names.includes(named) && !isOwnName)
     return remote.actions.run(application, command.opts(), command.args)
@@ -41,7 +49,8 @@ export async function runRemotely(command: Command, remote: Remote): Promise<voi
   const connect = (hosts: readonly string[]) =>
     session.connectAny(hosts, problem => printMessage(printableLines(problem)))
   const connection = await connect(await hostsFor(command, remote, application, connect))
-  // The root folder has no application's file, so the command stays on that host.
+  // Run from `/`, which has no `muster.yaml`, so that the remote `muster` doesn't forward the command
+  // to yet another host.
   const whole = ['env', '-C', '/', 'muster', ...words]
   const printsLink = command.name() === 'dashboard' && words.every(word => LINK_WORDS.includes(word))
   if (printsLink) await openDashboard(connection, whole)
@@ -49,8 +58,9 @@ export async function runRemotely(command: Command, remote: Remote): Promise<voi
 }
 
 /**
- * Returns the command as the host must get it: with the names that services have there.
- * @throws UsageError if the command changes something, and may be meant for another application
+ * Builds the arguments for the `muster` command that runs on the host, replacing service names with the
+ * full names that the hosts use.
+ * @throws UsageError if the command changes something and might be meant for another application
  */
 export function remoteWordsOf(
   command: Command,
@@ -78,7 +88,10 @@ export function remoteWordsOf(
   return [command.name(), ...flags, ...args]
 }
 
-/** Returns the options that the user has typed, except those that choose the application and its host. */
+/**
+ * Returns the options that the user typed, except `--file` and `--host`, which only select the
+ * application and the host.
+ */
 function typedOptionsOf(command: Command, application: ApplicationSpec): string[] {
   return command.options.flatMap(option => {
     const key = option.attributeName()
@@ -91,7 +104,10 @@ function typedOptionsOf(command: Command, application: ApplicationSpec): string[
   })
 }
 
-/** Adds the application's name to a service, a replica such as `web.2`, or a pool. Other names stay. */
+/**
+ * Prefixes the name of a service, a replica (such as `web.2`) or a pool with the application's name, as
+ * the hosts do. Other names are returned unchanged.
+ */
 function nameOnHosts(name: string, application: ApplicationSpec): string {
   const isOwn = application.services.some(service =>
     [service.name, poolOf(service)].includes(name.replace(/\.\d+$/, '')),
@@ -99,7 +115,10 @@ function nameOnHosts(name: string, application: ApplicationSpec): string {
   return isOwn ? fullNameOf(application.name, name) : name
 }
 
-/** Returns a service's pool as the hosts call it, or the application if no service is named. @throws UsageError */
+/**
+ * Returns the full name of a service's pool, or the application's name if no service is given.
+ * @throws UsageError if the pool doesn't belong to this application
+ */
 function ownPoolOf(typed: string | undefined, application: ApplicationSpec): string {
   if (typed === undefined) return application.name
   const service = application.services.find(({ name }) => name === typed)
@@ -109,8 +128,9 @@ function ownPoolOf(typed: string | undefined, application: ApplicationSpec): str
 }
 
 /**
- * The hints of a host name a service with its application, such as `shop-staging_web`. So a hint about
- * staging ends here if the user has left `--file` out.
+ * Throws a UsageError unless the service belongs to this application. Commands that a host suggests use
+ * full service names such as `shop-staging_web`, so this catches a user who copies a command for
+ * staging but omits `--file`.
  */
 function refuseForeignService(name: string, application: ApplicationSpec): void {
   if (applicationOf(name) === application.name) return
@@ -123,7 +143,11 @@ function refuseForeignService(name: string, application: ApplicationSpec): void 
   )
 }
 
-/** A hint such as `muster drain web-1` names no application, and two clusters can both have a `web-1`. */
+/**
+ * Throws a UsageError if several files list their own hosts and the user didn't choose one. A suggested
+ * command such as `muster drain web-1` doesn't name an application, and two clusters can each have a
+ * `web-1`.
+ */
 function refuseUnclearCluster(options: OptionValues): void {
   const others = secondFileOf(options) === undefined ? filesWithOwnHosts() : []
   if (others.length === 0) return
@@ -133,7 +157,11 @@ function refuseUnclearCluster(options: OptionValues): void {
   )
 }
 
-/** Returns the hosts to try, in order. Balancers know most, so they come first. @throws UsageError */
+/**
+ * Returns the hosts on which to try the command, in order. Load balancers come first, because they have
+ * the most information.
+ * @throws UsageError if `--host` isn't one of the application's hosts
+ */
 async function hostsFor(
   command: Command,
   remote: Remote,
@@ -152,7 +180,7 @@ async function hostsFor(
   const any = [...new Set([...(application.balancers ?? []), ...all])]
   if (!remote.needsServiceHost || service === undefined) return any
   if (!application.floating.includes(service.name) || all.length === 1) return service.hosts
-  // Only the active release says which host has the service's data.
+  // Only the active release records which host has the service's data, so ask a host for that release.
   const { agent } = await (await connect(any))
     .call(application.name, 'survey', {})
     .catch((cause: unknown) => {
@@ -166,7 +194,10 @@ async function hostsFor(
   return found.length > 0 ? found : all
 }
 
-/** Prints a link that leads through the connection, and keeps that open. */
+/**
+ * Forwards a local port to the dashboard over the SSH connection, prints a link to it, and keeps the
+ * tunnel open until Ctrl-C.
+ */
 async function openDashboard(connection: Connection, command: readonly string[]): Promise<void> {
   const output = await connection.run([...command, '-o', 'json'])
   const { address, secret, origin } = JSON.parse(output) as NewKey

@@ -13,8 +13,8 @@ export interface RpcOptions extends ApiOptions {
 const CONNECT_MS_MAX = 10_000
 
 /**
- * Connects to the agent's unix socket, and calls `use`. Uses TCP only if `--rpc-addr` or SERF_RPC_ADDR
- * asks for it, because any local user can listen on a port.
+ * Opens an RPC connection to the agent's unix socket, and passes it to `use`. TCP is only used if
+ * `--rpc-addr` or SERF_RPC_ADDR requests it, because any local user could be listening on a TCP port.
  */
 export async function withRpc<T>(options: RpcOptions, use: (rpc: RpcClient) => Promise<T>): Promise<T> {
   const variable = options.socket === undefined ? process.env['SERF_RPC_ADDR'] || undefined : undefined
@@ -25,7 +25,8 @@ export async function withRpc<T>(options: RpcOptions, use: (rpc: RpcClient) => P
 
 async function connectSocket(options: RpcOptions): Promise<RpcClient> {
   const socket = socketOf(options)
-  // The API's error says whether the agent is missing, or this user may not ask it.
+  // If the agent is unreachable, make an API request just for its error, which says whether the agent
+  // isn't running or this user lacks permission.
   if (!(await waitForAgent(options))) await apiRequest(socket, 'GET /v1/version')
   return await connectRpc(rpcSocketOf(socket), { timeoutMs: CONNECT_MS_MAX })
 }

@@ -6,10 +6,15 @@ import { EXIT } from '../output/exit.ts'
 import { print, printMessage } from '../output/output.ts'
 
 const POLL_MS = 250
-/** The agent of the run may restart meanwhile. */
+/**
+ * How long to keep polling an agent that doesn't respond, because the agent may restart during the run.
+ */
 const SILENCE_MS_MAX = 60_000
 
-/** Starts a run of a scheduled service, and prints its output until it ends. @returns its exit status */
+/**
+ * Starts a run of a scheduled service, and prints its output until it finishes.
+ * @returns the run's exit status
+ */
 export async function runNow(socket: string, service: string): Promise<number> {
   const { node } = await apiRequest(socket, 'GET /internal/run-host', { service })
   const ask = askThrough(socket, node)

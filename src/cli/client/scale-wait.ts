@@ -10,26 +10,32 @@ import { isAgentStarting } from './agent-state.ts'
 
 type ScaleState = ScaleList['scale'][number]
 
-/** How the wait for replicas has ended. `overruled`: somebody has set another number meanwhile. */
+/**
+ * The reason why the wait for replicas ended. `overruled` means that somebody set a different replica
+ * count in the meantime.
+ */
 export type ScaleEnd = 'done' | 'blocked' | 'overruled' | 'timed-out' | 'interrupted'
 
 export interface ScaleGoal {
   readonly name: string
-  /** The number of replicas to wait for. Undefined: as many as the cluster desires at the moment. */
+  /**
+   * The number of replicas to wait for. If undefined, the wait follows the cluster's current desired
+   * count.
+   */
   readonly number?: number | undefined
 }
 
 const POLL_MS = 500
 /**
- * If no host can start a replica for this long, the wait ends as `blocked`. A shorter time without
- * capacity is normal while a replica stops.
+ * If no host can start a replica for this long, the wait ends as `blocked`. A briefer lack of capacity
+ * is normal while a replica is stopping.
  */
 const BLOCKED_MS = 3_000
 
 /**
  * Prints the progress until the desired number of replicas is serving. The hosts start and stop the
- * replicas themselves, so the local agent can restart meanwhile.
- * @returns `end`: why the wait has ended. `state`: the last state that the agent has reported
+ * replicas themselves, so the local agent can restart in the meantime.
+ * @returns `end`, the reason why the wait ended, and `state`, the last state that the agent reported
  */
 export async function waitForNumber(
   socket: string,
@@ -64,8 +70,8 @@ function progressText({ serving, starting, desired }: ScaleState): string {
 }
 
 /**
- * Asks for the replicas of a service. Returns undefined while the agent is unreachable, is starting, or
- * does not know the service yet.
+ * Requests a service's replica counts from the agent. Returns undefined while the agent is unreachable,
+ * is starting, or doesn't know the service yet.
  */
 async function stateOf(
   socket: string,

@@ -4,23 +4,32 @@ import { RecordCopy } from '../../cluster/tags/index.ts'
 
 interface ServiceHosts {
   /**
-   * The hosts that have the service. Those without a replica are last, so that they pull a new image only
-   * after it has worked elsewhere.
+   * The hosts that have the service. Hosts with no running replica come last, so that they only pull a
+   * new image after it has worked on another host.
    */
   readonly nodes: readonly string[]
   readonly pools: readonly string[]
-  /** The members that have failed, cannot be asked, or are not allowed. */
+  /**
+   * The members that were excluded because they have failed, couldn't be queried, or aren't in a pool's
+   * `allow_servers`.
+   */
   readonly leftOut: readonly LeftOut[]
 }
 
 interface LeftOut {
   readonly node: string
   readonly problem: string
-  /** True if the member is known to run the service, and its own pool allows it. */
+  /**
+   * True if the excluded member is known to run the service, and the pool that it reported allows its
+   * address.
+   */
   readonly isMissed: boolean
 }
 
-/** Asks each alive member whether it has a service, because no record tells of a worker without `scale`. */
+/**
+ * Finds the hosts that have a service. It queries every alive member, because a worker without `scale`
+ * doesn't appear in any member's record.
+ */
 export async function findHosts(socket: string, service: string): Promise<ServiceHosts> {
   const { members } = await apiRequest(socket, 'GET /v1/members')
   const present = members.filter(({ status }) => status === 'alive' || status === 'failed')
@@ -30,7 +39,8 @@ export async function findHosts(socket: string, service: string): Promise<Servic
     all.flatMap(({ pools }) => pools),
   )
   const refuses = (pool: string, node: string) => refused.get(pool)?.includes(node) === true
-  // A refused host can name any pool, or none. So the pools of the other hosts must allow it, too.
+  // A host that `allow_servers` excludes could claim to be in any pool, or in none. Each host must
+  // therefore also be allowed by the pools that the other hosts report.
   const named = all.flatMap(({ node, pools }) => pools.filter(pool => !refuses(pool, node)))
   const pools = [...new Set(named)]
   const nodes: string[] = []
@@ -45,14 +55,18 @@ export async function findHosts(socket: string, service: string): Promise<Servic
       leftOut.push({
         node,
         problem: `balancer.pools.${refusing}.allow_servers does not include its address`,
-        // Another member has named that pool, and may have lied.
+        // The pool that refuses this host may have been reported by another member, which could be
+        // lying.
         isMissed: own.length > 0 && !own.some(pool => refuses(pool, node)),
       })
   }
   return { nodes, pools, leftOut }
 }
 
-/** Returns a host's instances of a service. With `scale`, also returns the service itself. */
+/**
+ * Returns a host's instances of a service. If the service has `scale`, the result also includes the
+ * template from which its replicas are started.
+ */
 export function instancesIn(
   { services, templates = [] }: AgentStatus,
   service: string,

@@ -22,7 +22,10 @@ export interface VolumesOptions extends ApiOptions {
   readonly yes?: boolean
 }
 
-/** Runs `export`, `import` or `delete` from the application's directory. @throws UsageError before anything changes */
+/**
+ * Runs `muster volumes export`, `import` or `delete` from the application's directory.
+ * @throws UsageError before anything is changed
+ */
 export async function runVolumeAction(
   application: ApplicationSpec,
   options: VolumesOptions,
@@ -67,7 +70,10 @@ export async function runVolumeAction(
   )
 }
 
-/** Deletes a volume of this host, which need not be in any `muster.yaml`. @param typed `APPLICATION/VOLUME` */
+/**
+ * Deletes a volume on this host. The volume doesn't have to be declared in any `muster.yaml`.
+ * @param typed the volume's name in the form `APPLICATION/VOLUME`
+ */
 export async function deleteOnThisHost(typed: string, options: VolumesOptions): Promise<void> {
   const { owner: application, volume } = splitName(typed)
   if (application === undefined)
@@ -143,7 +149,10 @@ async function confirmDeletion(description: string, { yes }: VolumesOptions): Pr
     throw new UsageError('nothing was deleted. To delete it without being asked, add --yes')
 }
 
-/** Splits `shop/data`. A bind mount begins with a slash, and the repository's name has one of its own. */
+/**
+ * Splits a name such as `shop/data` into application and volume. A bind mount, which starts with a
+ * slash, is not split, and neither is `REPOSITORY_NAME`, which contains one.
+ */
 function splitName(typed: string): { owner?: string; volume: string } {
   const [, owner = '', volume = ''] = /^([^/]+)\/(.+)$/.exec(typed) ?? []
   const isQualified = APPLICATION_NAME.test(owner) && typed !== REPOSITORY_NAME

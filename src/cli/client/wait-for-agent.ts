@@ -18,8 +18,8 @@ const WAIT_MS_MAX = 10_000
 const RETRY_MS = 200
 
 /**
- * Waits while the agent starts, for example after `systemctl restart muster`.
- * @returns false if no agent answers
+ * Waits up to 10 s for an agent that is starting, for example after `systemctl restart muster`.
+ * @returns false if no agent responds
  */
 export async function waitForAgent(options: ApiOptions): Promise<boolean> {
   const ask = () =>

@@ -1,4 +1,7 @@
-/** Offers to keep the files that an application wrote outside its volumes, and puts the answer into `muster.yaml`. */
+/**
+ * Offers to keep the files that an application wrote outside its volumes, and records the user's
+ * decision in `muster.yaml`.
+ */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { posix } from 'node:path'
 import { isMap, parseDocument } from 'yaml'
@@ -15,12 +18,18 @@ import { adviceFor, PROCESSES } from '../../replicas/applications/index.ts'
 import { ask, hasTerminal } from '../output/ask.ts'
 import { printMessage } from '../output/output.ts'
 
-/** The files of one replica, or of all processes on one host. */
+/**
+ * A report of the files written outside the volumes by one replica, or by all the processes on one
+ * host.
+ */
 type Found = Extract<Remark, { code: 'written-files' | 'written-files-found' }>
 type Service = ApplicationSpec['services'][number]
 
 const PATHS_SHOWN_MAX = 12
-/** An application chooses the names of its files, and a compromised one must not write anything else into `muster.yaml`. */
+/**
+ * Matches a path that is safe to write into `muster.yaml`. An application chooses its own file names,
+ * and a compromised application must not be able to inject anything into that file.
+ */
 const PLAIN_PATH = /^(?!.*\.\.)[\w~./@+-]*\w$/
 
 const CODE = /\.([cm]?[jt]sx?|py|rb|php|sh|jar)$/
@@ -31,13 +40,17 @@ export function isAboutWrittenFiles<T extends Remark>(remark: T): remark is T & 
   return remark.code === 'written-files' || remark.code === 'written-files-found'
 }
 
-/** True if an answer in a terminal can settle all of these files. */
+/**
+ * Returns true if a terminal is available, and all the reported files can be kept by editing
+ * `muster.yaml`.
+ */
 export function canOfferToKeep(found: readonly Found[], application: ApplicationSpec): boolean {
   const canKeep = ({ host, paths, advice }: Found) => {
     const service = application.services.find(({ name }) => name === advice?.service)
     if (service === undefined || advice?.loose.length !== 0) return false
     const hosts = service.hosts.map(labelOf)
-    // Keeping files ties a service to one host. A host must not gain a service that way, nor may another lose a volume.
+    // Keeping the files pins the service to the reporting host. Only offer that if the host already
+    // runs the service, and no other host would lose a volume as a result.
     const mayPin =
       hosts.includes(host) && (hosts.length === 1 || !(service.data || service.settings.volumes))
     return mayPin && paths.every(({ path }) => PLAIN_PATH.test(path))
@@ -48,8 +61,10 @@ export function canOfferToKeep(found: readonly Found[], application: Application
 }
 
 /**
- * Asks about the files of each service. Call it only if `canOfferToKeep`.
- * @returns the tokens with which the next attempt sets the files of other hosts aside, or undefined if `muster.yaml` is unchanged
+ * Asks which of each service's files to keep, and updates `muster.yaml`. Call it only if
+ * `canOfferToKeep` returned true.
+ * @returns the tokens that let the next attempt set aside the files on other hosts, or undefined if
+ *   `muster.yaml` is unchanged
  * @throws UsageError after Ctrl-C
  */
 export async function offerToKeep(
@@ -117,7 +132,10 @@ async function askAbout(service: Service, found: readonly Found[]): Promise<Answ
   return { host, kept, ephemeral: paths.filter(path => !kept.includes(path)) }
 }
 
-/** Returns the reason why keeping the files is not a safe default. The report comes from a host or an application that may be compromised. */
+/**
+ * Returns a warning if keeping the files isn't a safe default, or undefined if it is. The list of files
+ * can't be trusted, because it comes from a host or an application that may be compromised.
+ */
 export function findDoubt(
   { name, hosts }: Pick<Service, 'name' | 'hosts'>,
   found: readonly Pick<Found, 'host' | 'paths'>[],
@@ -154,7 +172,10 @@ async function askForHost(service: string, holders: readonly Found[]): Promise<s
   })
 }
 
-/** Returns the complete new value of each setting that changes. */
+/**
+ * Returns the full new value of each service setting that the user's answer changes. It may also ask
+ * which of the kept directories to serve publicly.
+ */
 async function settingsFor(
   { services }: ApplicationSpec,
   service: Service,
@@ -164,7 +185,8 @@ async function settingsFor(
   const advise = (paths: readonly WrittenPath[]) => adviceFor(services, [service.name], replica, paths)
   const keep = advise(kept)?.keep ?? []
   const added = keep.filter(path => !Array.isArray(service.data) || !service.data.includes(path))
-  // A directory often has both a database and uploads, so the subdirectory of its example can be chosen on its own.
+  // A directory often contains both a database and uploads, so also offer the subdirectory that
+  // contains the example file as a separate choice.
   const inside = kept.flatMap(({ path, example }) =>
     directoriesAbove(example).filter(each => posix.dirname(each) === path && PLAIN_PATH.test(each)),
   )

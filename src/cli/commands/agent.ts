@@ -35,12 +35,13 @@ export const command = agentCommand(
 )
 
 /**
- * Makes the commands `agent` and `up`.
- * @param localFile a configuration file. If it exists, the agent reads it instead of
- * /etc/muster/muster.yaml
+ * Creates the spec for the `agent` or `up` command.
+ * @param localFile a configuration file that the agent reads instead of /etc/muster/muster.yaml, if it
+ *   exists
  */
 export function agentCommand(example: string, localFile?: string): CommandSpec {
-  // Files and directories are in one list, because a later one beats an earlier one.
+  // Files and directories share one list to preserve their order, because later ones override earlier
+  // ones.
   const files: { kind: 'file' | 'dir'; path: string }[] = []
   const flags: Record<string, string[]> = {}
   const pathOption = (usage: string, help: string, kind: 'file' | 'dir') =>
@@ -162,8 +163,9 @@ async function runAgent(
 }
 
 /**
- * Reads the configuration. If the files have an error and no person is at the terminal to correct it,
- * returns the last good configuration. @throws ConfigError
+ * Reads the configuration. If it has an error and there is no terminal at which someone could fix it,
+ * falls back to the last good configuration and also returns the error.
+ * @throws ConfigError if there is no fallback
  */
 function readConfigOrLastGood(input: ConfigInput) {
   try {
@@ -214,10 +216,10 @@ async function reload(agent: Agent, log: ProcessLog): Promise<void> {
 }
 
 /**
- * Logs uncaught errors, which are bugs.
- * - After a rejected promise, the agent continues.
- * - After an exception, the agent ends, and the service manager starts a new one. Services and HAProxy
- *   keep running.
+ * Logs uncaught errors, which are always bugs.
+ * - After an unhandled promise rejection, the agent keeps running.
+ * - After an uncaught exception, the agent exits so that the service manager starts a new one. Services
+ *   and HAProxy keep running.
  */
 function handleUncaughtErrors(agent: () => Agent, log: ProcessLog, syslog: Syslog | undefined): void {
   const stackOf = (thrown: unknown) => (thrown instanceof Error ? thrown.stack : String(thrown))

@@ -29,7 +29,10 @@ interface ApplyOptions extends ApiOptions {
   readonly wait?: boolean
 }
 
-/** Applies the changed files, and waits for new instances and for certificates. */
+/**
+ * Applies the changed configuration files, and waits for new instances to become ready and for
+ * certificates to be issued.
+ */
 export async function runApply(options: ApplyOptions): Promise<void> {
   if (options.plan === '')
     throw new UsageError(
@@ -45,14 +48,15 @@ export async function runApply(options: ApplyOptions): Promise<void> {
   if (result.plan.settings.some(({ path }) => FROM_SETTING.test(path)))
     await reportUnusableLists(options)
   const hasCertificates = await waitForCertificates(socketOf(options), printMessage)
-  // A name that has failed earlier must not make each later change fail.
+  // A missing certificate only fails the command if this change touched the certificate settings.
+  // Otherwise, one failing domain would make every later change fail.
   const isAboutNames = result.plan.settings.some(({ path }) => /^acme\.|\.tls(?:\.hosts|$)/.test(path))
   if (isAboutNames && !hasCertificates) process.exitCode = EXIT.failed
 }
 
 /**
- * Prints the alerts about server lists that a provider cannot read or has refused. Such a pool keeps its
- * previous servers, so the applied change is not active yet.
+ * Prints the alerts about server lists that a provider couldn't read or rejected. An affected pool
+ * keeps its previous servers, so the applied change hasn't taken effect yet.
  */
 async function reportUnusableLists(options: ApplyOptions): Promise<void> {
   const { alerts = [] } = await apiRequest(socketOf(options), 'GET /v1/status')

@@ -54,7 +54,10 @@ and the application has written no data outside its volumes.`,
   },
 }
 
-/** Asks all hosts for their snapshots. Unless it only lists, it first has them make new ones, and then copy those. */
+/**
+ * Collects the snapshot lists from all hosts. Unless `onlyLists` is true, it first has the hosts take
+ * new snapshots, and then copy them to the backup hosts.
+ */
 async function collectReports(
   socket: string,
   application: string,

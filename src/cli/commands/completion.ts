@@ -7,7 +7,10 @@ import { print } from '../output/output.ts'
 export const SHELLS = ['bash', 'zsh', 'fish'] as const
 type Shell = (typeof SHELLS)[number]
 
-/** @param wholeProgram loads all commands with their options */
+/**
+ * Creates the spec for the `completion` command.
+ * @param wholeProgram loads every command, including its options
+ */
 export function completionCommand(wholeProgram: () => Promise<Command>): CommandSpec {
   return {
     options: [],

@@ -36,8 +36,8 @@ export interface DashboardOptions extends ApiOptions {
 }
 
 /**
- * The local port of the suggested SSH tunnel if the dashboard's port is below 1024. Only root can listen
- * on such a port.
+ * The local port to suggest for the SSH tunnel if the dashboard's port is below 1024, where only root
+ * can listen.
  */
 const TUNNEL_PORT = 7375
 
@@ -54,7 +54,7 @@ async function runDashboard(options: DashboardOptions): Promise<void> {
   if (traefik) return printTraefik(key)
   for (const problem of key.problems) printMessage(printable(problem))
   if (metrics) return printMetrics(key)
-  // Standard output has only the link, for scripts.
+  // Print only the link on standard output, so that scripts can capture it.
   print(linkOf(key))
   printMessage(['', ...linkAdvice(key)].join('\n'))
 }

@@ -59,9 +59,12 @@ export interface DrainOptions extends ApiOptions {
   readonly wait: boolean
 }
 
-/** The default of `--timeout`. It equals the default of a service's `stop.drain`. */
+/** The default for `--timeout`, which matches the default for a service's `stop.drain`. */
 const TIMEOUT_DEFAULT = '30s'
-/** The wait for a server's return after `--undo`. A balancer may first probe it, for up to a second. */
+/**
+ * How long to wait for a server to return to rotation after `--undo`. A load balancer may probe the
+ * server first, which takes up to a second.
+ */
 const RETURN_WAIT = { pauseMs: 250, timeoutMs: 3_000 }
 
 /** Drains a server, undoes its drain, or lists the drains. */
@@ -73,7 +76,7 @@ export async function runDrain(options: DrainOptions, server: string | undefined
   return await drain(options, server, params)
 }
 
-/** @throws UsageError if two options contradict each other, or a name is empty */
+/** Throws a UsageError if two options contradict each other, or if a name is empty. */
 function checkOptions({ list, undo, pool }: DrainOptions, server: string | undefined): void {
   if (server === '') throw new UsageError('the server name is empty; muster status lists the servers')
   if (pool === '')
@@ -107,7 +110,10 @@ async function undoDrain(options: DrainOptions, server: string | undefined): Pro
   await warnIfUnwell(options, server)
 }
 
-/** Prints what is still wrong with a server. The end of a drain does not bring a dead host back. */
+/**
+ * Prints a warning if the server still has a fault, because undoing a drain doesn't bring a dead host
+ * back into rotation.
+ */
 async function warnIfUnwell(options: DrainOptions, server: string): Promise<void> {
   let fault: string | undefined
   await poll(async () => {
@@ -146,10 +152,14 @@ async function drain(options: DrainOptions, server: string, params: ReasonOption
   if (format === 'json') printJson(outcome.drain)
   if (format === 'text' || outcome.problem !== undefined)
     printMessage(resultText(outcome, options.wait))
-  if (options.wait) process.exitCode ??= drainExitCode(outcome.drain) // Ctrl-C may have set it
+  // Keep the exit status that Ctrl-C may have set.
+  if (options.wait) process.exitCode ??= drainExitCode(outcome.drain)
 }
 
-/** @throws NotFoundError if the server is hard-coded in HAProxy's template, so Muster cannot drain it */
+/**
+ * Throws a NotFoundError if the server is hard-coded in the HAProxy template, because Muster can't
+ * drain such a server.
+ */
 async function assertNotStatic(options: DrainOptions, server: string): Promise<void> {
   const { balancer } = await apiRequest(socketOf(options), 'GET /v1/status')
   const names = balancer?.pools.flatMap(({ name: pool, staticServers = [] }) =>

@@ -3,8 +3,8 @@ import { apiRequest } from '../../cluster/api/index.ts'
 import { printMessage } from '../output/output.ts'
 
 /**
- * Prints a warning if a failed restart has left one of `pools` without servers.
- * `node` and `service` say which restart has failed.
+ * Prints a warning if a failed restart left one of `pools` without servers. `node` and `service`
+ * identify the restart that failed.
  */
 export async function warnIfPoolIsEmpty(
   socket: string,

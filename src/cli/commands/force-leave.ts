@@ -17,8 +17,8 @@ interface ForceLeaveOptions extends RpcOptions {
 }
 
 /**
- * Gives a failed member the status `left`, or removes it with `--prune`. Sends the request even if the
- * local agent does not see the member as failed, because other agents may know a newer status.
+ * Marks a failed member as `left`, or removes it with `--prune`. The request is sent even if the local
+ * agent doesn't see the member as failed, because other agents may know a newer status.
  */
 async function runForceLeave(options: ForceLeaveOptions, typed: string): Promise<void> {
   const pruned = options.prune === true

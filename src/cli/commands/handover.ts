@@ -11,11 +11,12 @@ export const command: CommandSpec = {
   run: runHandover,
 }
 
-/** The status of a response that says that the configuration is wrong. */
+/** The HTTP status with which the agent reports an invalid configuration. */
 const INVALID = 422
 
 async function runHandover(options: ApiOptions & { readonly force?: boolean }): Promise<void> {
-  // The next agent would start with the last good files. A new key or a new limit would silently be missing.
+  // Refuse to hand over if the configuration is invalid. The next agent would fall back to the last
+  // good configuration, so a new key or limit would silently not take effect.
   if (options.force !== true)
     await apiRequest(socketOf(options), 'GET /v1/plan').catch((failure: unknown) => {
       if (failure instanceof ApiResponseError && failure.status === INVALID)

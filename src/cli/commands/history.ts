@@ -54,8 +54,9 @@ const RECORDS_MAX = 10_000
 const PAGE_RECORDS = 1000
 
 /**
- * Prints records of the event log, the newest last. With `--at`, prints the pools at that time.
- * @param subject a name or an address; default: all
+ * Prints records from the event log, oldest first. With `--at`, prints the state of the pools at that
+ * time instead.
+ * @param subject a name or address to filter by. By default, all records are shown
  */
 async function runHistory(subject: string | undefined, options: HistoryOptions): Promise<void> {
   const isJson = formatOf(options) === 'json'
@@ -97,7 +98,10 @@ async function printPoolsAt(options: HistoryOptions, query: HistoryRequest): Pro
   if (response.servers.length > 0) print(poolsTable(response, nowMs))
 }
 
-/** Returns the lines above the table of `--at`: the time, and what the event log knows about it. */
+/**
+ * Returns the lines printed above the table for `--at`, which give the time and what the event log
+ * knows about the site's state then.
+ */
 export function poolsHeading(response: HistoryPools, nowMs: number): string[] {
   const { agent, servers, known: hasRecords, whole: isComplete } = response
   const atMs = Date.parse(response.at)
@@ -126,7 +130,7 @@ function eventLogStartText(
   return begins === undefined ? '' : `; it begins at ${formatTime(Date.parse(begins), nowMs)}`
 }
 
-/** Formats the servers of `--at`, with the reason for each state. */
+/** Formats the table of servers for `--at`, including the reason for each server's state. */
 export function poolsTable({ servers }: HistoryPools, nowMs: number): string {
   const rows = servers.map(({ pool, server, address, state, weight, since, reason }) => {
     return [pool, server, address, state, String(weight), formatTime(Date.parse(since), nowMs), reason]
@@ -135,8 +139,8 @@ export function poolsTable({ servers }: HistoryPools, nowMs: number): string {
 }
 
 /**
- * Formats records as a table. The time zone is in the header if all records have the same
- * one, otherwise after each time.
+ * Formats records as a table. If all records are in the same time zone, the zone appears in the header.
+ * Otherwise, it follows each time.
  */
 export function historyTable(records: readonly HistoryRecord[], nowMs: number): string {
   const zones = new Set(records.map(({ at }) => zoneOf(Date.parse(at))))
@@ -163,14 +167,17 @@ async function readPages(socket: string, query: HistoryRequest, count: number) {
         'the agent sent an unexpected response; it may be running a different version of Muster',
       )
     records = [...page.records, ...records]
-    // Two pages can count the same damaged records, so the numbers are not added.
+    // Take the maximum rather than the sum, because two pages can count the same damaged records.
     damaged = Math.max(damaged, page.damaged)
     const isLast = !page.more || page.records.length === 0 || records.length >= count
     if (isLast) return { ...page, damaged, records }
   }
 }
 
-/** @throws UsageError for an unknown kind */
+/**
+ * Parses one value of `--kind`.
+ * @throws UsageError for an unknown kind
+ */
 function parseKind(name: string): HistoryRecord['kind'] {
   const kind = HISTORY_KINDS.find(valid => valid === name)
   if (kind !== undefined) return kind

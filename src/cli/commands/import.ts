@@ -63,10 +63,10 @@ export interface ImportOptions extends OutputOptions, KeyOptions {
   readonly force?: boolean
 }
 
-/** Maps the paths of the new files to their texts. */
+/** Maps the path of each new file to its contents. */
 type Files = Readonly<Record<string, string>>
 
-/** The name of the template for HAProxy, beside `muster.yaml`. */
+/** The file name of the HAProxy template, which is written next to `muster.yaml`. */
 const TEMPLATE = 'haproxy.cfg.hbs'
 
 const FOREIGN_CFG = {
@@ -75,7 +75,10 @@ const FOREIGN_CFG = {
     'HAProxy would load this file as root, but another user can change it. Review the file, and import a copy that only root can change',
 } as const
 
-/** Makes `muster.yaml` and a template from files of other programs. @throws ImportError */
+/**
+ * Generates `muster.yaml` and an HAProxy template from other programs' configuration files.
+ * @throws ImportError
+ */
 export async function runImport(paths: readonly string[], options: ImportOptions): Promise<void> {
   const directory = resolve(options.dir ?? (process.getuid?.() === 0 ? '/etc/muster' : '.'))
   const yamlPath = join(directory, 'muster.yaml')
@@ -88,7 +91,8 @@ export async function runImport(paths: readonly string[], options: ImportOptions
     throw new ImportError(
       `Muster uses a single template, so combine the HAProxy files first: ${shell`cat ${original} ${second} >all.cfg`}`,
     )
-  // A refused line of a service leaves no settings that could be checked.
+  // If a line of a service's configuration was refused, there are no settings to validate, so report
+  // the differences now.
   const isRefused = ({ template, differences: own = [] }: Imported) =>
     template === undefined && own.some(({ effect }) => effect === 'refused')
   if (imported.some(isRefused)) account(differences, options)
@@ -97,7 +101,8 @@ export async function runImport(paths: readonly string[], options: ImportOptions
   const haproxyFiles = original === undefined ? undefined : await haproxyFilesOf(config, files)
   const { explain } = imported.find(({ template }) => template !== undefined) ?? {}
   if (haproxyFiles && original) {
-    // Even a check runs the file's Lua scripts, and the agent starts HAProxy as root.
+    // Ask for confirmation before checking a file that other users can modify. Even a check runs the
+    // file's Lua scripts, and the agent starts HAProxy as root.
     const isForeign = thisHost.writersOf(original).length > 0
     if (isForeign) differences.push({ path: original, line: undefined, text: '', ...FOREIGN_CFG })
     if (!isForeign || options.acceptDifferences === true)
@@ -143,8 +148,8 @@ function withShellLinks(path: string): string {
 }
 
 /**
- * Returns a notice for each imported file whose services all lack a port. These services cannot join the
- * pool that `--pool` names.
+ * Returns a notice for each imported file in which no service has a port, because those services can't
+ * be added to the pool given with `--pool`.
  */
 function withoutPool(
   paths: readonly string[],
@@ -171,11 +176,11 @@ function account(differences: readonly ImportDifference[], { acceptDifferences }
 }
 
 /**
- * Prepares the switch from the system's HAProxy to Muster's, without losing a request. Two HAProxy
- * processes can listen on the same ports. So a new HAProxy starts where the agent will find it, and then
- * the old HAProxy stops gracefully.
- * @param first the content of the configuration file with which the new HAProxy starts
- * @returns the shell commands that the operator must run for the switch
+ * Prepares the switch from the system's HAProxy to Muster's, without losing requests. Two HAProxy
+ * processes can listen on the same ports, so the returned commands start a new HAProxy where the agent
+ * will find it, and then stop the old one gracefully.
+ * @param first the contents of the configuration file with which the new HAProxy starts
+ * @returns the shell commands that the operator must run to make the switch
  */
 export async function takeOverHaproxy(
   { state_dir, run_dir }: Pick<AgentConfig, 'state_dir' | 'run_dir'>,
@@ -183,12 +188,13 @@ export async function takeOverHaproxy(
 ): Promise<string[]> {
   const state = await unitState('haproxy')
   if (state === undefined) return []
-  if (state !== 'active') return ['systemctl mask haproxy'] // so that no boot starts it
+  if (state !== 'active') return ['systemctl mask haproxy'] // so that it doesn't start at boot
   const [path, master] = [join(state_dir, 'haproxy.cfg'), join(run_dir, 'haproxy-master.sock')]
-  await makeDirectory(join(state_dir, 'services'), 0o700) // as the agent does
-  await writeFileAtomic(`${path}.new`, first) // a running agent would undo a change of `path`
+  await makeDirectory(join(state_dir, 'services'), 0o700) // with the same mode that the agent uses
+  await writeFileAtomic(`${path}.new`, first) // a running agent would revert any change to `path` itself
   return [
-    // Muster's present HAProxy, if it runs, has other ports.
+    // If Muster is already running an HAProxy, that one listens on different ports, so it can simply be
+    // stopped.
     ...(existsSync(master) ? [shell`systemctl stop muster; rm -f ${master}`] : []),
     'sysctl -q net.ipv4.tcp_migrate_req=1 # lets the old HAProxy pass its queued connections to the new one',
     shell`mkdir -p ${run_dir} && cd ${state_dir} && mv haproxy.cfg.new haproxy.cfg`,
@@ -259,7 +265,7 @@ async function haproxyFilesOf(config: AgentConfig, files: Files) {
 }
 
 /**
- * Lets HAProxy check the new configuration, and returns its complaints.
+ * Validates the new configuration with HAProxy, and returns the problems that HAProxy reports.
  * @param sample the new haproxy.cfg, rendered with an example member in each pool
  * @param path the path of the imported haproxy.cfg
  */
@@ -288,7 +294,10 @@ const TEMPLATE_HINT = `If a load balancer already lists this host in its templat
 That way, no requests are lost while the old service stops.
 `
 
-/** Returns advice for a host that has services, but joins no cluster, so that no balancer finds them. */
+/**
+ * Returns advice for a host that has services but doesn't join a cluster, which means that no load
+ * balancer can find them.
+ */
 function joinHint(paths: readonly string[]): string {
   return `No load balancer can find these services, because this host isn't set to join a cluster. To join one, import again with
 the address of a Muster host, a file containing its cluster key (shown by muster keys --list), and the name of the pool:

@@ -32,7 +32,7 @@ export const command: CommandSpec = {
   run: runInit,
 }
 
-/** Writes the configuration, starts the agent, and prints the commands for the next hosts. */
+/** Writes the configuration, starts the agent, and prints the commands for adding more hosts. */
 async function runInit(typed: OutputOptions & KeyOptions & Partial<InitOptions>): Promise<void> {
   if (process.getuid?.() !== 0)
     throw new UsageError(
@@ -61,7 +61,10 @@ async function runInit(typed: OutputOptions & KeyOptions & Partial<InitOptions>)
   print(nextBalancer)
 }
 
-/** @returns false if systemd has no unit for the agent */
+/**
+ * Starts the agent through systemd, and waits until it is up.
+ * @returns false if systemd has no unit for the agent
+ */
 async function startAgent(hasBalancer: boolean): Promise<boolean> {
   if (!(await startUnit())) {
     printMessage('this host has no systemd unit named muster. To start the agent: muster agent')

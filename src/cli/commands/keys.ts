@@ -42,7 +42,8 @@ const RESULT_TEXTS = {
 } as const
 
 /**
- * The most attempts for each step of a key rotation. A member answers in one packet, which can be lost.
+ * The maximum number of attempts for each step of a key rotation. Retries are needed because each
+ * member responds with a single packet, which can get lost.
  */
 const STEP_TRIES = 3
 
@@ -74,9 +75,10 @@ async function runKeys(options: KeysOptions): Promise<void> {
 }
 
 /**
- * Gives all members a new key, and removes all other keys. After an error, the members can still talk to
- * each other, because a step begins only when all members have finished the previous step.
- * @throws RefusedError if a member has failed, also meanwhile. RpcKeyError if a step fails
+ * Gives all members a new key, and removes all other keys. Each step only begins once all members have
+ * finished the previous one, so the members can still communicate after an error.
+ * @throws RefusedError if a member has failed, or fails during the rotation. RpcKeyError if a step
+ *   fails
  */
 async function rotate(client: RpcClient): Promise<KeySummary> {
   const members = await client.members()
@@ -91,7 +93,8 @@ async function rotate(client: RpcClient): Promise<KeySummary> {
     for (let tries = 1; ; tries++) {
       try {
         const summary = await client.keys(...request)
-        // Serf does not ask a member that has failed meanwhile.
+        // Serf skips a member that has failed in the meantime, so check that every member that was
+        // alive at the start took part.
         if (summary.nodes >= namesOf('alive').length) return summary
         throw new RefusedError(
           'a member failed or left, so the key rotation was stopped. No member is locked out. Repeat the command when "muster members" shows no failed members',
@@ -111,13 +114,16 @@ async function rotate(client: RpcClient): Promise<KeySummary> {
   return summary
 }
 
-/** Prints the errors and warnings of single nodes. */
+/** Prints the errors and warnings that individual nodes reported. */
 function printNodeMessages({ messages }: KeySummary): void {
   const rows = Object.entries(messages)
   if (rows.length > 0) printMessage(formatTable(rows))
 }
 
-/** @throws UsageError unless exactly one operation is given */
+/**
+ * Returns the operation that the options select.
+ * @throws UsageError unless exactly one operation is given
+ */
 function operationFrom(options: KeysOptions): Operation {
   const operations = Object.keys(RESULT_TEXTS) as Operation[]
   const [operation, ...more] = operations.filter(name => options[name] !== undefined)

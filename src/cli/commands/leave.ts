@@ -37,10 +37,10 @@ interface LeaveOptions extends RpcOptions {
 }
 
 /**
- * Asks the agent's HTTP API whether each pool has enough servers without this node. A real Serf agent
- * has no such API. So the check is skipped if no agent answers on `socket`, or if the agent on `socket`
- * is not the agent that `client` is connected to.
- * @throws RefusedError if a pool would have too few servers, or a shared address cannot move
+ * Asks the agent's HTTP API whether every pool would still have enough servers without this node. A
+ * real Serf agent has no such API, so the check is skipped if no agent responds on `socket`, or if that
+ * agent isn't the one that `client` is connected to.
+ * @throws RefusedError if a pool would have too few servers, or a virtual IP can't be moved
  */
 async function checkLeave(
   client: RpcClient,

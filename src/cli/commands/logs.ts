@@ -58,13 +58,15 @@ export interface LogsOptions extends ApiOptions {
 }
 
 /**
- * The default of `-n` on a terminal or with `--follow`. Otherwise, and always with `--since`, all lines
- * are printed.
+ * The default for `-n` in a terminal or with `--follow`. In other cases, and whenever `--since` is
+ * given, all lines are printed by default.
  */
 const LINES_DEFAULT = 100
 const LINES_MAX = 10_000
 const SEARCH_LENGTH_MAX = 500
-/** Lines are printed in batches of this size. One write for each line would take twice as long. */
+/**
+ * Lines are printed in batches of this size, because writing each line separately takes twice as long.
+ */
 const LINES_PER_WRITE = 1_000
 /**
  * With `--follow --all-hosts`, each line is held this long, so that earlier lines of other hosts can be
@@ -75,16 +77,16 @@ const NO_ACCESS_LOG =
   'HAProxy is not writing an access log. Either `balancer.access_log` is false, or your custom template does not enable logging. To enable it in a template, add `log stdout len 4096 format raw local0` to `global`, and `log global` to every frontend. See docs/reference/logs.md'
 
 /**
- * Prints what services have written, the newest line last. With `--follow`, continues until
- * Ctrl-C.
- * @param name a service, a replica such as `web.2`, or a server as `HOST:PORT`. Undefined: all services
+ * Prints the services' log lines, oldest first. With `--follow`, it keeps printing until Ctrl-C.
+ * @param name a service, a replica such as `web.2`, or a server as `HOST:PORT`. Undefined selects all
+ *   services
  */
 export async function runLogs(name: string | undefined, options: LogsOptions): Promise<void> {
   const nowMs = Date.now()
   const { since, allHosts = false, follow = false } = options
   const grep = checkSearchText(options.grep)
   const sinceMs = since === undefined ? undefined : parseTime('--since', since, nowMs)
-  // `muster logs | grep` must search all lines.
+  // Don't limit piped output by default, so that `muster logs | grep` searches all lines.
   const isShort = since === undefined && (follow || process.stdout.isTTY)
   const defaultCount = isShort ? LINES_DEFAULT : undefined
   const count = toInteger('number', options.number, 0, LINES_MAX) ?? defaultCount
@@ -98,7 +100,7 @@ export async function runLogs(name: string | undefined, options: LogsOptions): P
   const sources = allHosts ? (await aliveNodes(socket)).map(sourceOf) : [sourceOf(replica?.node)]
   const printer = new LogPrinter(formatFor(service, options), allHosts ? HOLD_MS : 0)
 
-  // The newest lines that match can be anywhere in a log.
+  // With `--grep`, read the whole log, because the newest matching lines can be anywhere in it.
   const countToRead = grep === undefined || count === 0 ? count : undefined
   const lines = linesByTime(sources, { sinceMs, count: countToRead }, signal)
   const hasPrinted = await printOldLines(lines, count, printer)
@@ -114,8 +116,8 @@ export async function runLogs(name: string | undefined, options: LogsOptions): P
 }
 
 /**
- * Checks the value of `--grep`. Refuses an empty text, which can come from an unset shell variable,
- * because it would match all lines.
+ * Validates the value of `--grep`. An empty string is rejected, because it would match every line and
+ * may come from an unset shell variable.
  */
 function checkSearchText(text: string | undefined): string | undefined {
   if (text === undefined || (text !== '' && text.length <= SEARCH_LENGTH_MAX)) return text
@@ -142,7 +144,7 @@ function formatFor(service: string | undefined, options: LogsOptions): (line: Ho
 
 /**
  * Prints the lines that are already in the logs.
- * @param count the number of newest lines to print. Undefined: all
+ * @param count how many of the newest lines to print, or undefined to print all
  * @returns false if there are no lines
  */
 async function printOldLines(
@@ -156,15 +158,16 @@ async function printOldLines(
     hasLines = true
     pending.push(line)
     if (count === undefined && pending.length === LINES_PER_WRITE) printer.print(pending.splice(0))
-    if (pending.length === 2 * LINES_MAX) pending.splice(0, LINES_MAX) // a search can find any number
+    // Bound the memory use, because a search can match any number of lines.
+    if (pending.length === 2 * LINES_MAX) pending.splice(0, LINES_MAX)
   }
   printer.print(count === undefined ? pending : pending.slice(Math.max(0, pending.length - count)))
   return hasLines
 }
 
 /**
- * Throws if no host has delivered its log, or if an agent has refused the request. If the local host
- * lacks the service, the error names the hosts that run it.
+ * Throws if no host returned its log, or if an agent refused the request. If the local host doesn't
+ * have the service, the error names the hosts that run it.
  */
 async function throwIfAllFailed(
   sources: readonly HostLogSource[],
@@ -177,7 +180,8 @@ async function throwIfAllFailed(
     failure => failure instanceof AgentUnreachableError || failure instanceof RefusedError,
   )
   if (fatal !== undefined) throw fatal
-  // A host that has refused may have the service, so its error tells more than that another lacks it.
+  // Prefer any other error to a NotFoundError, because the host that returned the other error may have
+  // the service.
   const failure = failures.find(other => !(other instanceof NotFoundError)) ?? failures[0]
   if (failure === undefined || failures.length < sources.length) return
   if (!(failure instanceof NotFoundError) || sources.length > 1) throw failure

@@ -61,9 +61,9 @@ const MEMBER_EVENTS = 'member-join,member-leave,member-failed,member-update,memb
 const CLEAR = '\u001b[H\u001b[J'
 
 /**
- * Prints the members, and then every change until Ctrl-C: on a terminal the whole table
- * again, otherwise one line for each change. The agent cannot filter events by member, so the
- * members are read again after each event.
+ * Prints the members, and then every change until Ctrl-C. In a terminal, it redraws the whole table,
+ * and otherwise it prints one line per change. The agent can't filter events by member, so the member
+ * list is read again after each event.
  */
 async function watchMembers(options: MembersOptions, filter: MembersFilter): Promise<void> {
   const signal = interruptSignal()
@@ -76,7 +76,7 @@ async function watchMembers(options: MembersOptions, filter: MembersFilter): Pro
   }
   await withRpc(options, async client => {
     const events = await client.events(MEMBER_EVENTS, signal)
-    let members = await client.members(filter) // after the subscription, so that no change is missed
+    let members = await client.members(filter) // read after subscribing, so that no change is missed
     printMembers(members)
     for await (const _event of events) {
       const before = members

@@ -58,10 +58,13 @@ interface MoveOptions extends ApiOptions {
   readonly reason?: string
 }
 
-/** The default of `--timeout`. It equals the default of `balancer.failover.drain`. */
+/** The default for `--timeout`, which matches the default for `balancer.failover.drain`. */
 const TIMEOUT_DEFAULT = '60s'
 
-/** Moves the addresses, and waits for the connections of their former active balancers. */
+/**
+ * Moves the virtual IPs, and waits for the connections to the previously active load balancers to
+ * close.
+ */
 export async function runMove(options: MoveOptions, to: string | undefined): Promise<void> {
   const socket = socketOf(options)
   const { reason } = reasonParams(options)
@@ -87,7 +90,7 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
   })
   const say = (text: string) => formatOf(options) === 'text' && printMessage(printable(text))
   const signal = interruptSignal()
-  // If one of several moves would be refused, none begins.
+  // Do a dry run of every move first, so that no move begins if any of them would be refused.
   const runningMoves: AddressMoved[] = []
   for (const request of requests) {
     const planned = await apiRequest(socket, 'POST /v1/move-address', { ...request, 'dry-run': true })
@@ -117,7 +120,11 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
   process.exitCode = moves.length < requests.length ? EXIT.failed : exitStatusOf(ends, signal)
 }
 
-/** @throws UsageError, NotFoundError */
+/**
+ * Returns the virtual IPs to move: the one given with `--address`, all of them if there is a target or
+ * only one, and otherwise those that this node holds.
+ * @throws UsageError if none of them matches, or NotFoundError if the cluster has no virtual IP
+ */
 async function chooseAddresses(
   all: readonly AddressReport[],
   options: MoveOptions,
@@ -145,7 +152,10 @@ async function chooseAddresses(
   )
 }
 
-/** Returns the only balancer that answers, if a hook moves the address and the others are silent. */
+/**
+ * Returns the only load balancer that still responds, if the virtual IP is moved by a failover hook and
+ * all the others are unresponsive. Otherwise, returns undefined.
+ */
 function survivorOf({ ip, balancers }: AddressReport): string | undefined {
   const [only, ...more] = balancers.filter(({ isSilent }) => !isSilent)
   const hasHook = ip === 'DNS' || only?.obstacle === 'hook'
@@ -153,9 +163,10 @@ function survivorOf({ ip, balancers }: AddressReport): string | undefined {
 }
 
 /**
- * Returns the name of the balancer that holds the address now.
- * @throws RefusedError if no balancer holds it, or several do. NotFoundError if `to` is not among the
- * balancers that share the address
+ * Returns the load balancer that must carry out the move, which is normally the one that holds the
+ * virtual IP now.
+ * @throws RefusedError if no load balancer holds the virtual IP, or several do. NotFoundError if `to`
+ *   isn't one of the load balancers that share it
  */
 function activeOf({ ip, active, balancers }: AddressReport, to: string | undefined): string {
   const names = balancers.map(({ name }) => name)
@@ -164,7 +175,8 @@ function activeOf({ ip, active, balancers }: AddressReport, to: string | undefin
       `nothing was moved: ${to} is not one of the load balancers that share ${ip} (${names.join(', ')})`,
     )
   const [first] = active
-  // A silent balancer hands nothing over. With a hook, the other one can take the visitors.
+  // An unresponsive load balancer can't hand over the virtual IP, so ask the target instead. With a
+  // failover hook, the target can take over the traffic by itself.
   const isSilent = balancers.every(({ name, isSilent }) => isSilent || !active.includes(name))
   if (to !== undefined && isSilent) return to
   if (first !== undefined && active.length === 1) return first

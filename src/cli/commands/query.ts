@@ -30,7 +30,7 @@ interface QueryOptions extends RpcOptions {
 }
 
 async function runQuery(options: QueryOptions, name: string, payload: Uint8Array): Promise<void> {
-  const timeoutMs = parseDuration(options.timeout ?? '0s') // with 0, the agent chooses
+  const timeoutMs = parseDuration(options.timeout ?? '0s') // 0 lets the agent choose the timeout
   if (timeoutMs === undefined)
     throw new UsageError(
       `--timeout: "${options.timeout}" is not a duration; use a value such as 30s or 5m`,

@@ -19,7 +19,8 @@ async function run(options: ApiOptions, [application = '']: readonly string[]): 
   if (!APPLICATION_NAME.test(application))
     throw new UsageError('this command is for internal use by "muster deploy"')
   process.umask(0o022)
-  // Without the laptop, this process still cleans up.
+  // Ignore write errors, so that this process still cleans up if the connection to the user's machine
+  // is lost.
   process.stdout.removeAllListeners('error').on('error', () => undefined)
   const { stdin: input, stdout: output } = process
   await receive({ application, socket: socketOf(options), input, output, describe })

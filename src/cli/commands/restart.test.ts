@@ -1,4 +1,6 @@
-/** `muster restart --all-hosts` through a real socket. The hosts are scripted. */
+/**
+ * Tests `muster restart --all-hosts` through a real API socket, with scripted responses from the hosts.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -9,7 +11,7 @@ import { startApi } from '../../cluster/api/server.ts'
 import { type RestartOptions, runRestart } from './restart.ts'
 import { ALL_ROUTES } from '../../agent/routes.ts'
 
-/** The responses of the hosts, by endpoint. */
+/** The hosts' responses, by endpoint. Each function receives the name of the host that is asked. */
 type Script = Readonly<Record<string, (node: string) => unknown>>
 
 const READY = {
@@ -122,7 +124,7 @@ test('a host that the pool does not allow is left out, also if it names no pool'
 })
 
 test("a host that only another member's pool refuses counts as not restarted", async () => {
-  const refused = [['web-2'], ['web-3']] // of the pools web and blog
+  const refused = [['web-2'], ['web-3']] // The members that the pools web and blog refuse, in that order.
   const { stderr, restarted, exit } = await restart({
     'GET /internal/refused-members': () => ({ members: refused.shift() }),
     'GET /v1/status': node =>

@@ -55,11 +55,15 @@ export interface RestartOptions extends ApiOptions {
 
 const OTHER_HOSTS_HINT = 'If other hosts run it, add --on HOST or --all-hosts'
 
-/** Replaces the running instances of a service, here, on another host, or on all hosts that run it. */
+/**
+ * Replaces the running instances of a service on this host, on another host, or on all hosts that run
+ * it.
+ */
 export async function runRestart(options: RestartOptions, service: string): Promise<void> {
   if (options.on !== undefined && options.allHosts === true)
     throw new UsageError('give only one of --on and --all-hosts')
-  // An unset shell variable must not restart this host's instance.
+  // An empty `--on` may come from an unset shell variable, and must not fall back to restarting this
+  // host's instance.
   if (options.on === '') throw new UsageError('--on: the host name is empty')
   const socket = socketOf(options)
   const replica = await findReplica(socket, service)
@@ -112,7 +116,10 @@ export async function waitAndReport(
   return outcomes
 }
 
-/** Restarts the hosts one after the other, and stops at the first that does not get ready. */
+/**
+ * Restarts the service on one host after another, and stops at the first host where it doesn't become
+ * ready.
+ */
 async function restartAllHosts(options: RestartOptions, service: string): Promise<void> {
   if (!options.wait)
     throw new UsageError(
@@ -142,7 +149,10 @@ async function restartAllHosts(options: RestartOptions, service: string): Promis
   if (unready !== undefined || notRestarted.length > 0) process.exitCode = EXIT.failed
 }
 
-/** Restarts one host, and waits for it. An error of that host is a failed outcome. */
+/**
+ * Restarts the service on one host, and waits for the result. An error is returned as a failed outcome
+ * instead of being thrown.
+ */
 async function restartHost(
   options: ApiOptions,
   service: string,

@@ -62,7 +62,8 @@ APPLICATION is only a safety check: the restore is refused if the current direct
     const timeMs = time === undefined ? undefined : parseTime('--time', time, Date.now())
     const restore = { volumes, snapshots: snapshots.map(toSnapshotId), from, timeMs }
     const skipped = [...skip, ...(from && findHost(hosts, from) ? [from] : [])]
-    // The code has run before, so errors from clients are no reason to go back to a stopped application.
+    // Skip the canary check. This release has run before, and error responses are no reason to roll
+    // back to a stopped application.
     await deploy(
       { ...options, skip: skipped, restore, canaryTime: '0', ignoreErrors: true },
       application,

@@ -37,7 +37,11 @@ export const command: CommandSpec = {
   },
 }
 
-/** These variables would change how `docker` itself runs, so they are its arguments. All others stay out of `ps`. */
+/**
+ * Matches the environment variables that would change how the `docker` command itself behaves, so their
+ * values are passed as arguments. All other values are passed through the environment, which keeps them
+ * out of `ps`.
+ */
 const DOCKERS_OWN =
   /^(PATH|HOME|LD_\w+|GO(DEBUG|GC|MAXPROCS|MEMLIMIT|TRACEBACK)|DOCKER_(API_VERSION|CERT_PATH|CLI_\w+|CONFIG|CONTENT_TRUST(_SERVER)?|CONTEXT|CUSTOM_HEADERS|DEFAULT_PLATFORM|HOST|TLS(_VERIFY)?))$/
 
@@ -59,8 +63,9 @@ async function runHere(
       ? asProcess(context, program, hasTerminal)
       : asContainer(context, program, hasTerminal)
   const [file = '', ...args] = argv
-  // In a session of its own, the application cannot type into root's terminal (TIOCSTI).
-  // It must not get that terminal as a file, either: it could keep it, and read what root types later.
+  // Unless it has its own terminal, the command runs in a new session, so that the application can't
+  // inject input into root's terminal (TIOCSTI). It must not inherit that terminal's file descriptor
+  // either, because it could keep it open and read what root types later.
   const stdio = [0, 1, 2].map(fd => (!hasTerminal && isatty(fd) ? 'pipe' : 'inherit'))
   const child = spawn(file, args, { env, stdio, detached: !hasTerminal })
   if (child.stdin) process.stdin.pipe(child.stdin).on('error', () => undefined)
@@ -93,7 +98,7 @@ function asProcess(
     { oomScore: OOM_SCORES.build },
   )
   const argv = [...inFolder, file, ...args]
-  // `script` gives it a terminal of its own.
+  // `script` gives the command its own pseudo-terminal.
   const inTerminal = [
     systemProgram('script'),
     '-qefc',

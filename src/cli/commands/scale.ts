@@ -45,7 +45,7 @@ interface ScaleOptions extends ApiOptions {
 }
 
 /**
- * The default of `--timeout`. A replica may take 60 s to start, and a pool's `scale.command` may take
+ * The default for `--timeout`. A replica may take 60 s to start, and a pool's `scale.command` may take
  * longer.
  */
 const TIMEOUT_DEFAULT = '2m'

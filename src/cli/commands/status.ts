@@ -43,7 +43,7 @@ export const command: CommandSpec = {
     name === undefined ? runStatus(options) : runApplicationStatus(name, options),
 }
 
-/** The time limit for the response of the balancers. */
+/** How long to wait for the load balancers to respond to a request for the drains. */
 const DRAINS_MS_MAX = 3_000
 const ADDRESSES_MS_MAX = 1_500
 const BALANCERS_ASKED_MAX = 3
@@ -52,17 +52,19 @@ async function runStatus(options: ApiOptions): Promise<void> {
   const format = formatOf(options)
   const socket = socketOf(options)
   const own = await apiRequest(socket, 'GET /v1/status')
-  // The status is shown even if no balancer answers.
+  // The status is shown even if no load balancer responds.
   const [{ summary, alerts }, addresses] = await Promise.all([
     apiRequest(socket, 'GET /v1/summary').catch(() => ({ summary: undefined, alerts: [] })),
     own.balancer === undefined ? askForAddresses(socket) : own.addresses,
   ])
   const status = { ...own, addresses }
   if (format === 'json') return printJson({ summary, ...status })
-  // Without a balancer, nobody applies `for`.
+  // Load balancers decide when a pending alert has lasted long enough to fire (`forMs`). If none is
+  // available to do that, show pending alerts too.
   const isJudged = summary !== undefined && summary.status !== 'unknown'
   const local = (own.alerts ?? []).filter(({ isPending }) => !(isPending && isJudged))
-  // This host's own words have a command, and the balancer knows the cause.
+  // For an alert that both sides report, keep the load balancer's version, which identifies the cause,
+  // but use this host's description and advice, which include a command.
   const firing = alerts.map(alert => ({
     ...alert,
     ...wordsOf(local.find(({ id, code }) => id === alert.id && code === alert.code)),
@@ -70,7 +72,7 @@ async function runStatus(options: ApiOptions): Promise<void> {
   const all = [...firing, ...local.filter(({ id }) => !alerts.some(alert => alert.id === id))]
   const parts = [summary && headlineText(summary), alertsText(all, Date.now()), statusText(status)]
   print(parts.filter(Boolean).join('\n\n'))
-  // A balancer's table of servers already shows the drains.
+  // On a load balancer, the table of servers already shows the drains.
   if (status.balancer === undefined) await printOwnDrains(socket, status.node)
 }
 
@@ -78,7 +80,10 @@ function wordsOf(alert: Alert | undefined) {
   return alert && { description: alert.description, next: alert.next }
 }
 
-/** Asks one balancer after the other, this node first. If none can tell, shows the status of this host. */
+/**
+ * Prints an application's status. It asks this node first, and then up to three load balancers in turn.
+ * If none of them can provide the status, it prints this host's status instead.
+ */
 async function runApplicationStatus(name: string, options: ApiOptions): Promise<void> {
   const socket = socketOf(options)
   const { members } = await apiRequest(socket, 'GET /v1/members')
@@ -107,14 +112,17 @@ async function runApplicationStatus(name: string, options: ApiOptions): Promise<
   await runStatus(options)
 }
 
-/** Asks the balancers for their shared addresses. Returns undefined if there are none, or no response. */
+/**
+ * Asks the load balancers for their virtual IPs. Returns undefined if there are none, or if there is no
+ * response.
+ */
 async function askForAddresses(socket: string): Promise<AgentStatus['addresses']> {
   const signal = AbortSignal.timeout(ADDRESSES_MS_MAX)
   const list = await apiRequest(socket, 'GET /v1/addresses', {}, signal).catch(() => undefined)
   return list?.addresses.length ? list.addresses : undefined
 }
 
-/** Asks the balancers whether an operator has drained this node. */
+/** Asks the load balancers whether an operator has drained this node, and prints the drains if so. */
 async function printOwnDrains(socket: string, server: string): Promise<void> {
   const signal = AbortSignal.timeout(DRAINS_MS_MAX)
   const list = await apiRequest(socket, 'GET /v1/drains', { server }, signal).catch(
@@ -150,7 +158,10 @@ export function statusText(status: AgentStatus): string {
   return printableLines(parts.join('\n\n')).trimEnd()
 }
 
-/** Lists the active release, and one that is tried now. */
+/**
+ * Formats a table with each application's active release, and the release that is being deployed, if
+ * any.
+ */
 function applicationTable(applications: readonly ApplicationReport[]): string {
   const rows = applications.flatMap(({ name, complete: [active], lease, isOutdated }) =>
     [active, lease].flatMap(deploy => {
@@ -207,7 +218,8 @@ function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[]
     const seconds = Math.round(worker.ageMs / 1_000)
     parts.push(`old worker pid ${worker.pid}: ${worker.sessions} connections, started ${seconds} s ago`)
   }
-  // If all servers belong to members, the column FROM would say nothing.
+  // Only show the FROM column if some servers come from a provider's list rather than from cluster
+  // members.
   const hasLists = pools.some(({ servers }) => servers.some(({ source }) => source?.list !== undefined))
   const from = (text = '-') => (hasLists ? [text] : [])
   const rows = pools.flatMap(({ name, title: pool = name, isUnused, servers, staticServers = [] }) => {
@@ -262,7 +274,10 @@ function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[]
   return parts
 }
 
-/** Of more certificates, the table has those that are missing or expire first. */
+/**
+ * The maximum number of certificates in the table. If there are more, it shows those that are missing
+ * or expire soonest.
+ */
 const CERTIFICATES_SHOWN_MAX = 20
 
 function certificateTable(certificates: readonly CertificateReport[]): string {

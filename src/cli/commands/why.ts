@@ -33,9 +33,9 @@ export const command: CommandSpec = {
 const FAILURES_SHOWN = 10
 
 /**
- * Prints the answer to `muster why`: one sentence, then the evidence. The exit status is 1 if
- * something is wrong.
- * @param what a name or an address; default: this node
+ * Prints the result of `muster why`: a one-sentence explanation, followed by the evidence. The exit
+ * status is 1 if something is wrong.
+ * @param what a name or an address. Defaults to this node
  */
 async function runWhy(what: string | undefined, options: ApiOptions): Promise<void> {
   const isJson = formatOf(options) === 'json'
@@ -53,7 +53,7 @@ export function whyText(report: WhyReport, nowMs: number): string {
   const { failures = [], evidence, records } = report
   const [answer, ...also] = whyLines(report)
   const parts = [printable(answer?.text ?? '')]
-  // `-` marks what is wrong, and `+` all else.
+  // Faults are marked with `-`, and all other lines with `+`.
   const others = also.map(line => `  ${line.isFault ? '-' : '+'} ${printable(line.text)}`)
   if (others.length > 0) parts.push(['and also:', ...others].join('\n'))
   for (const list of failures) {
@@ -86,5 +86,5 @@ function factLines(key: string, fact: WhyFact): readonly string[] {
   if (typeof fact === 'object') return fact
   if (typeof fact === 'boolean') return [fact ? 'yes' : 'no']
   if (typeof fact === 'string' || !key.endsWith('Ms')) return [String(fact)]
-  return [fact < 1000 ? `${fact} ms` : formatAge(fact)] // `formatAge` rounds to seconds
+  return [fact < 1000 ? `${fact} ms` : formatAge(fact)] // `formatAge` would round down to 0 s
 }

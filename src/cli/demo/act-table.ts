@@ -2,18 +2,24 @@ import type { LoadStats, ActStats } from '../../load/index.ts'
 import { formatTable } from '../output/table.ts'
 import type { DemoOptions } from './options.ts'
 
-/** The result of one act. */
+/**
+ * The result of one act, which is a step of `muster demo --check` such as adding, stopping or killing a
+ * server.
+ */
 export interface ActResult {
   readonly name: string
   readonly kill: boolean
-  /** Milliseconds until traffic followed. Undefined if it did not; `problem` says why. */
+  /**
+   * The milliseconds until the traffic adjusted to the change. Undefined if it never did, in which case
+   * `problem` says why.
+   */
   readonly followedMs: number | undefined
   readonly problem?: string
 }
 
 /**
- * A table of all acts: how soon traffic followed, and the results of the requests sent during
- * the act.
+ * Formats a table that shows, for each act, how quickly the traffic adjusted and what happened to the
+ * requests sent during the act.
  */
 export function actTable(acts: readonly ActResult[], stats: LoadStats): string {
   const head = ['ACT', 'FOLLOWED MS', 'REQUESTS', 'LOST', 'DOUBLED', 'UNKNOWN', 'P99 MS', 'MAX MS']
@@ -25,8 +31,8 @@ export function actTable(acts: readonly ActResult[], stats: LoadStats): string {
 }
 
 /**
- * The same table as a document for programs. `followedMs` is null where traffic did not follow,
- * and absent where nothing was done.
+ * Returns the results of all acts as an object for JSON output. `followedMs` is null if the traffic
+ * never adjusted, and absent for a period in which no act was performed.
  */
 export function actDocument(
   acts: readonly ActResult[],
@@ -60,8 +66,9 @@ function rowOf(window: ActStats, followed: string): string[] {
 }
 
 /**
- * The reasons why the check has failed. Empty if it has passed. A classic template has no retry
- * settings, so requests may be lost at kills, but not at other acts.
+ * Returns the reasons why the check failed, or an empty list if it passed. The `classic` template has
+ * no retry settings, so with that template, lost requests are tolerated during kills, but not during
+ * other acts.
  */
 export function objections(
   acts: readonly ActResult[],

@@ -11,11 +11,14 @@ const POLL_MS = 10
 interface Act {
   readonly name: string
   readonly kill?: boolean
-  /** Performs the act. @returns milliseconds until traffic followed */
+  /** Performs the act, and returns the milliseconds until the traffic adjusted to the change. */
   readonly perform: (signal: AbortSignal) => Promise<number>
 }
 
-/** Performs the seven acts of the check one after another, spread evenly over its time. */
+/**
+ * Performs the seven acts of `muster demo --check` one after another, spread evenly over the check's
+ * duration.
+ */
 export async function performActs(
   deps: { sandbox: Sandbox; load: Load; clock: Clock; say: (sentence: string) => void },
   options: DemoOptions,
@@ -94,8 +97,8 @@ function actsOf(deps: { sandbox: Sandbox; load: Load; clock: Clock }, options: D
 }
 
 /**
- * Stops a server and measures the time until its last response. It must have stopped answering
- * when its agent ends.
+ * Stops a server, and measures the time until its last response. The server must have stopped
+ * responding by the time its agent exits.
  */
 async function followsStop(
   load: Load,
@@ -121,7 +124,10 @@ function aborted(signal: AbortSignal): Promise<never> {
   })
 }
 
-/** Marks the POSTs in flight during a kill as unknown, even if the kill fails. */
+/**
+ * Runs `kill`, and tells the load generator when the kill begins and ends, even if it fails. POSTs that
+ * are in flight during that time may have an unknown outcome.
+ */
 async function duringKill<T>(load: Load, kill: () => Promise<T>): Promise<T> {
   load.killBegins()
   try {
@@ -131,7 +137,7 @@ async function duringKill<T>(load: Load, kill: () => Promise<T>): Promise<T> {
   }
 }
 
-/** Kills a web process and measures the time until the new process serves. */
+/** Kills a server's web process, and measures the time until its replacement serves requests. */
 async function killWeb(
   deps: { sandbox: Sandbox; load: Load; clock: Clock },
   server: SandboxServer,
@@ -150,8 +156,8 @@ async function killWeb(
 }
 
 /**
- * Kills the balancer's agent and starts another one, which must adopt the same HAProxy process
- * without a reload.
+ * Kills the load balancer's agent and starts a new one, which must adopt the same HAProxy process
+ * without reloading it.
  */
 async function restartBalancer(
   deps: { sandbox: Sandbox; clock: Clock },
@@ -165,7 +171,7 @@ async function restartBalancer(
   const agent = sandbox.startBalancer(options.template)
   for (;;) {
     await sleep(clock, POLL_MS, signal)
-    const status = await agent.status().catch(() => undefined) // the agent does not answer yet
+    const status = await agent.status().catch(() => undefined) // the agent may not be responding yet
     const haproxy = status?.balancer?.haproxy
     if (status === undefined || haproxy?.pid === undefined) continue
     if (haproxy.pid !== before)

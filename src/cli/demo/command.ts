@@ -1,6 +1,7 @@
 /**
- * `muster demo`: a balancer and its servers under load on one machine. It tells a story, or follows
- * the user's keys, or is a test.
+ * `muster demo` runs a load balancer and its servers under load on one machine. It either plays a
+ * scripted scenario, lets the user control the servers from the keyboard (`--keys`), or runs as a test
+ * (`--check`).
  */
 import { systemClock } from '../../base/tools/index.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'

@@ -8,8 +8,8 @@ const LINE_EVERY_FRAMES = 20
 const HOME = '\u001b[H\u001b[J'
 
 /**
- * Shows which servers answer, until the user quits. Accepts keys on a terminal. Elsewhere,
- * prints a line now and then.
+ * Shows which servers are responding, until the user quits. In a terminal, it also handles key presses.
+ * Without a terminal, it prints a summary line every 10 s.
  */
 export async function watchLive(
   deps: { sandbox: Sandbox; load: Load; clock: Clock; banner: string },
@@ -28,7 +28,7 @@ export async function watchLive(
     for (let frame = 0; !ended.aborted; frame++) {
       if (terminal) process.stdout.write(HOME + frameOf(deps, state.note))
       else if (frame % LINE_EVERY_FRAMES === 0) process.stdout.write(`${lineOf(deps.load.stats())}\n`)
-      await sleep(deps.clock, FRAME_MS, ended).catch(() => {}) // aborted
+      await sleep(deps.clock, FRAME_MS, ended).catch(() => {}) // rejects only on abort, which ends the loop
     }
   } finally {
     signal.removeEventListener('abort', onAbort)

@@ -3,19 +3,22 @@ import { type SandboxAgent } from '../../sandbox/index.ts'
 
 export type HistoryKinds = NonNullable<RequestOf<'GET /v1/history'>['kind']>
 
-/** Prints lines with the time since the story began: the demo's own, and those of the agents' histories. */
+/**
+ * Prints the demo's own messages and records from the agents' event logs, each prefixed with the time
+ * since the demo began.
+ */
 export class Narrator {
   readonly #print: (line: string) => void
   #beganAtMs = Date.now()
   #retellsFromMs = this.#beganAtMs
-  /** The index of the last record that was read, by agent. */
+  /** The index of the last record read from each agent, keyed by agent name. */
   readonly #lastIndex = new Map<string, number>()
 
   constructor(print: (line: string) => void) {
     this.#print = print
   }
 
-  /** Sets the time to 0:00. Older records are not retold. */
+  /** Resets the displayed time to 0:00. Records from before this moment won't be printed. */
   begin(): void {
     this.#beganAtMs = Date.now()
     this.skipEarlierRecords()
@@ -32,8 +35,8 @@ export class Narrator {
   }
 
   /**
-   * Prints the new records of the given kinds, as `muster history` has them. All agents record a
-   * change of the number, so only the balancer's record is printed.
+   * Prints new event log records of the given kinds, worded as in `muster history`. Every agent records
+   * a change in the replica count, so only the load balancer's copy of such a record is printed.
    */
   async retell(
     balancer: SandboxAgent,
@@ -67,7 +70,10 @@ export class Narrator {
   }
 }
 
-/** A new number of replicas, or a change in HAProxy. */
+/**
+ * Returns true if the record is about a change in the replica count or in HAProxy, rather than about a
+ * single host.
+ */
 function isAboutAllHosts(record: HistoryRecord): boolean {
   return record.kind === 'receipt' || (record.kind === 'scale' && 'after' in record)
 }

@@ -6,11 +6,17 @@ import { type Format, formatOf, type OutputOptions } from '../output/output.ts'
 const SETTINGS = ['template', 'seconds', 'rate'] as const
 const TEMPLATES = ['slots', 'named', 'classic'] as const
 
-/** The checked options of `muster demo`. */
+/** The validated options of `muster demo`. */
 export interface DemoOptions {
-  /** Performs all acts, prints a table and sets the exit code. Needs no terminal. */
+  /**
+   * True for `--check`, which performs all acts, prints a table and sets the exit status. It doesn't
+   * need a terminal.
+   */
   readonly check: boolean
-  /** The user adds, stops and kills servers. With neither this nor `check`, the demo tells its story. */
+  /**
+   * True for `--keys`, which lets the user add, stop and kill servers. If neither this nor `check` is
+   * set, the demo plays its scripted scenario.
+   */
   readonly keys: boolean
   readonly template: (typeof TEMPLATES)[number]
   /** Length of the check. Each of its seven acts needs about five seconds. */
@@ -28,7 +34,10 @@ export interface TypedOptions
   readonly keys?: boolean
 }
 
-/** Checks the options, and adds their defaults. @throws UsageError */
+/**
+ * Validates the options, and fills in their defaults.
+ * @throws UsageError
+ */
 export function demoOptions(typed: TypedOptions): DemoOptions {
   const check = typed.check === true
   const keys = typed.keys === true

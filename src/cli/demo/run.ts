@@ -13,12 +13,15 @@ import { type Sandbox, startSandbox } from '../../sandbox/index.ts'
 
 /** The number of servers at the start. */
 const SERVERS = 3
-/** The check promises at least this many requests a second. */
+/** The check fails if it sends fewer than this many requests per second. */
 const RATE_MIN = 500
 
 const clock = systemClock
 
-/** @returns the exit code. Everything that was started has ended by then, also after Ctrl-C */
+/**
+ * Runs `muster demo`, and returns its exit status. By then, every process that it started has exited,
+ * even after Ctrl-C.
+ */
 export async function runDemo(options: DemoOptions): Promise<number> {
   const interrupted = new AbortController()
   const onSignal = () => interrupted.abort(new Error('interrupted'))
@@ -94,14 +97,14 @@ async function check(
 }
 
 /**
- * The clients of the check run in this process. Real clients have machines of their own, so a
- * busy machine should not slow these down.
+ * Raises this process's scheduling priority, because the check's clients run in it. Real clients run on
+ * other machines, so a busy machine shouldn't slow the simulated ones down.
  */
 function raisePriority(): void {
   try {
     setPriority(constants.priority.PRIORITY_HIGH)
   } catch {
-    // Only root may do this.
+    // Only root can raise the priority, so continue without it.
   }
 }
 

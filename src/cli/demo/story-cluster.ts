@@ -1,18 +1,24 @@
-/** The agents of the story: a balancer, and three hosts that share the replicas of `web`. */
+/**
+ * The cluster for the demo's scripted scenario: a load balancer, and three hosts that share the
+ * replicas of `web`.
+ */
 import { apiRequest, type ScaleReport } from '../../cluster/api/index.ts'
 import { linkOf } from '../commands/dashboard.ts'
 import { userName } from '../options/user-name.ts'
 import { type Sandbox, type SandboxAgent, WORKERS_APP } from '../../sandbox/index.ts'
 
 export const HOSTS = 3
-/** `down_after` is 10 minutes by default. A replica with 4 workers answers 20 requests a second. */
+/**
+ * The demo's `scale` setting. `down_after` is much shorter than its default of 10 minutes. A replica
+ * with 4 workers handles 20 requests per second.
+ */
 export const SCALE = { min: 3, max: 12, concurrency: 4, down_after: '15s' }
 const WORK_MS = 200
 
 export interface Replicas {
-  /** Returns the sentence of the balancer's agent in `muster status`. */
+  /** The load balancer's scaling report, as shown by `muster status`. */
   readonly report: ScaleReport
-  /** The addresses of the servers that take requests, with the port. */
+  /** The addresses of the servers that are in rotation, including their ports. */
   readonly inTraffic: readonly string[]
 }
 
@@ -22,7 +28,7 @@ export class StoryCluster {
   hosts: readonly SandboxAgent[]
   readonly #sandbox: Sandbox
 
-  /** Starts the agents, and does not wait for them. */
+  /** Starts the agents, without waiting for them to come up. */
   constructor(sandbox: Sandbox, dashboardPort: number) {
     this.#sandbox = sandbox
     const dashboard = { listen: `${sandbox.ip(1)}:${dashboardPort}` }
@@ -35,13 +41,19 @@ export class StoryCluster {
     })
   }
 
-  /** @throws while the balancer's agent does not answer */
+  /**
+   * Returns a link that opens the dashboard.
+   * @throws if the load balancer's agent isn't responding
+   */
   async dashboardLink(): Promise<string> {
     const order = { role: 'operator', user: userName() } as const
     return linkOf(await apiRequest(this.balancer.socket, 'POST /v1/keys', order))
   }
 
-  /** @returns undefined until a host has joined */
+  /**
+   * Reads the current state of the replicas from the load balancer. Returns undefined until a host has
+   * joined.
+   */
   async replicas(): Promise<Replicas | undefined> {
     const status = await this.balancer.status()
     const [report] = status.scale ?? []

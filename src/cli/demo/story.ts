@@ -1,6 +1,7 @@
 /**
- * The story of `muster demo`: the traffic rises, a host is killed, and the traffic falls. The demo itself only says what
- * it does and what it measures. All other lines come from the agents' event logs.
+ * The script of `muster demo`: the traffic rises, a host is killed, and the traffic falls. The demo
+ * only prints its own actions and measurements. All other lines of its output come from the agents'
+ * event logs.
  */
 import { placesOf } from '../../cluster/api/index.ts'
 import {
@@ -29,24 +30,32 @@ import { HOSTS, type Replicas, SCALE, StoryCluster } from './story-cluster.ts'
 
 const CALM_PER_SECOND = 20
 const BUSY_PER_SECOND = 100
-/** The replicas that `BUSY_PER_SECOND` fills. */
+/** The number of replicas needed to serve `BUSY_PER_SECOND` requests per second. */
 const BUSY_REPLICAS = 5
-/** The traffic rises in so many steps, one each second. */
+/** The traffic rises in this many steps, at one step per second. */
 const RISE_STEPS = 15
-/** Time to read, and to look at the dashboard. */
+/**
+ * The pause between the demo's steps, which gives the user time to read the output and look at the
+ * dashboard.
+ */
 const PAUSE_MS = 12_000
-/** A step that takes longer has failed. */
+/** The timeout for each step of the demo. */
 const STEP_MS_MAX = 90_000
 const POLL_MS = 200
 const RETELL_MS = 1000
 const DASHBOARD_PORT = 7375
 
-/** @returns the exit code */
+/**
+ * Runs the demo in a sandbox. If the demo passes and standard output is a terminal, the cluster keeps
+ * running until the user presses Ctrl-C.
+ * @returns the exit code
+ */
 export async function tellStory(
   deps: { scope: Scope; clock: Clock; random: Random },
   signal: AbortSignal,
 ): Promise<number> {
-  // The link comes first, and it has the port. So nothing is said about ports that are taken.
+  // Don't print notices about ports that are already in use. The dashboard link should be the first
+  // line of output, and it includes the port anyway.
   const say = () => {}
   const sandbox = await createSandbox({ servers: HOSTS }, { ...deps, say })
   const dashboardPort = await freePort('the dashboard', DASHBOARD_PORT, [sandbox.ip(1)], [], say)
@@ -75,7 +84,10 @@ class Story {
     this.#signal = signal
   }
 
-  /** Tells the story, and prints its verdict. @returns whether the demo has passed */
+  /**
+   * Runs the steps of the demo and prints the result.
+   * @returns true if the demo passed
+   */
   async tell(): Promise<boolean> {
     const objections: string[] = []
     let load: Load | undefined
@@ -102,8 +114,9 @@ class Story {
   }
 
   /**
-   * Lets the user experiment until Ctrl-C. It sends only GETs, because the demo can't know when the user kills a replica,
-   * and so would have to count the POSTs that were open on that replica as lost.
+   * Keeps the cluster running until Ctrl-C, so that the user can experiment. Only GET requests are sent
+   * during this time. The demo can't know when the user kills a replica, so it would have to count that
+   * replica's open POST requests as lost.
    */
   async keepRunning(): Promise<void> {
     const rates = { 'keep-alive': CALM_PER_SECOND }
@@ -114,7 +127,8 @@ class Story {
       this.#narrator.skipEarlierRecords()
       for (;;) {
         await sleep(this.#deps.clock, RETELL_MS, this.#signal)
-        // The user may have killed an agent too, and the cluster is still worth watching then.
+        // Ignore errors, because the user may have killed an agent, and the rest of the cluster is
+        // still worth watching.
         await this.#retell(['scale', 'service', 'receipt']).catch(() => {})
       }
     } catch (failure) {
@@ -226,13 +240,16 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
     this.#narrator.say('demo', sentence)
   }
 
-  /** Does what `#until` does, and then prints the lines of `muster status`. */
+  /** Waits for the replicas as `#until` does, and then prints their status as `muster status` would. */
   async #sayStatus(failure: string, isSo: (replicas: Replicas) => boolean): Promise<void> {
     const { report } = await this.#until(failure, isSo)
     this.#narrator.say('status', `${report.sentence} ${placesOf(report.hosts)}.`)
   }
 
-  /** Waits until `isSo` holds and the desired replicas are in traffic. Retells the histories meanwhile. */
+  /**
+   * Waits until the desired number of replicas is in rotation and `isSo` returns true. In the meantime,
+   * it prints new records from the agents' event logs.
+   */
   #until(failure: string, isSo: (replicas: Replicas) => boolean): Promise<Replicas> {
     return this.#poll(failure, async () => {
       const replicas = await this.#cluster.replicas()
@@ -254,7 +271,10 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
     return this.#narrator.retell(this.#cluster.balancer, this.#cluster.hosts, kinds)
   }
 
-  /** Repeats `ask` until it has a response. @throws an error that begins with `failure` */
+  /**
+   * Calls `ask` repeatedly until it returns something other than undefined.
+   * @throws an error whose message begins with `failure`, if `ask` throws or `STEP_MS_MAX` passes
+   */
   async #poll<T>(failure: string, ask: () => Promise<T | undefined>): Promise<T> {
     const { clock } = this.#deps
     return await withDeadline(clock, STEP_MS_MAX, this.#signal, async signal => {

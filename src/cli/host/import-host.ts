@@ -1,4 +1,4 @@
-/** This host, as `muster import` sees it. */
+/** Gives `muster import` access to this host's name, files and user accounts. */
 import { readdirSync, readFileSync, realpathSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { findAccount, foreignEntriesOf, hasCode, isRoot, messageOf } from '../../base/tools/index.ts'
@@ -13,7 +13,10 @@ export const thisHost: ImportHost = {
   writersOf,
 }
 
-/** Reads a file that the operator has named. @throws ImportError */
+/**
+ * Reads a file that the operator asked to import.
+ * @throws ImportError if the file is missing or unreadable
+ */
 export function sourceFile(path: string): SourceFile {
   const text = thisHost.readFile(path)
   if (text === undefined) throw new ImportError(`cannot read ${path}: there is no such file`)
@@ -22,7 +25,8 @@ export function sourceFile(path: string): SourceFile {
 
 function writersOf(path: string): (string | undefined)[] {
   const entries = isRoot() ? foreignEntriesOf(path).toReversed() : []
-  // A user's own group is no further writer, because many systems have the umask 002.
+  // Write access for the owner's primary group doesn't count as an additional writer, because many
+  // systems use the umask 002.
   const writers = entries.flatMap(({ uid, gid, sharedWith }) => {
     const owner = uid === 0 ? undefined : findAccount(String(uid))
     const isShared = sharedWith === 'all' || (sharedWith === 'group' && gid !== (owner?.gid ?? 0))
@@ -32,8 +36,9 @@ function writersOf(path: string): (string | undefined)[] {
 }
 
 /**
- * Reads a text file. Another user may be able to replace the file with a symlink to root's secrets. In
- * that case, root reads the file with the rights of that user.
+ * Reads a text file. If this process runs as root and another user can change the path, the file is
+ * read with that user's permissions, because the user could replace it with a symlink to one of root's
+ * secrets.
  */
 function readText(path: string): string {
   const isForeign = isRoot() && realpathSync(path) !== '/dev/null' && foreignEntriesOf(path).length > 0
@@ -41,8 +46,8 @@ function readText(path: string): string {
 }
 
 /**
- * Calls `read`, and returns undefined if the path does not exist. Any other error is thrown, so that an
- * unreadable file is not taken for a missing file.
+ * Calls `read`, and returns undefined if the path doesn't exist. Any other error is thrown, so that an
+ * unreadable file isn't mistaken for a missing file.
  */
 function unlessMissing<T>(path: string, read: () => T): T | undefined {
   try {

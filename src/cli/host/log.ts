@@ -22,9 +22,9 @@ export interface ProcessLog extends Log {
   /** Sets the level of this log and all its children. */
   setLevel(level: Level): void
   /**
-   * Calls the listener for each line that the agent logs and prints. Output of services is left out.
-   * There is only one listener at a time. The first listener also gets the earliest lines, which were
-   * logged before it was set.
+   * Registers a listener for each line that the agent itself logs and prints, which excludes the output
+   * of services. There is only one listener at a time. The first listener also receives up to
+   * `FIRST_LINES_MAX` lines that were logged before it was registered.
    * @returns a function that removes the listener
    */
   readonly onOwnLine: (listener: (line: Required<LogLine>) => void) => () => void
@@ -38,22 +38,25 @@ const SEVERITIES: Readonly<Record<number, number>> = { 10: 7, 20: 7, 30: 6, 40: 
  */
 const SERVICE_OUTPUT = /^\{"level":[23]0,"time":\d+,"service":"[^"]*","msg":/
 const FIRST_LINES_MAX = 16
-/** The limit for the agent's own lines of one level. Without it, a member's packets could fill the disk. */
+/**
+ * The rate limit for the agent's own log lines, which applies to each level separately. Without it,
+ * another member could fill the disk by sending packets that get logged.
+ */
 const LEVEL_QUOTA = { bytes: 4 * 2 ** 20, perMs: 6 * 3_600_000 }
 const LEFT_OUT = 'the agent exceeded its log rate limit, so some lines were dropped'
 
 /**
- * Makes the logger of the process. Writes one line for each record to standard error, as JSON
- * or as text in Serf's form. If nobody reads standard error any more, lines are lost and the
- * agent continues.
- * @param writeToSyslog gets every record that is printed, with its level
+ * Creates the logger for this process. The logger writes one line per record to standard error, either
+ * as JSON or in Serf's text format. If standard error no longer has a reader, the lines are lost and
+ * the agent keeps running.
+ * @param writeToSyslog is called with every record that is printed, and with its level
  */
 export function createLog(
   config: Pick<AgentConfig['log'], 'level' | 'format'>,
   output: LogOutput,
   writeToSyslog?: (level: number, record: string) => void,
 ): ProcessLog {
-  output.on('error', () => undefined) // without a reader, lines are lost
+  output.on('error', () => undefined) // drop lines if the reader has gone away
   const lines = new LogLines()
   let minimumLevel = pino.levels.values[config.level] ?? 0
   const firstRecords: string[] = []
@@ -64,7 +67,7 @@ export function createLog(
     logger.warn({ of: level, count }, LEFT_OUT),
   )
   const isAllowed = (level: number, record: string) =>
-    level < 30 || // an operator has asked for the level `debug`
+    level < 30 || // debug and trace lines aren't rate limited
     SERVICE_OUTPUT.test(record) ||
     record.endsWith(`"msg":"${LEFT_OUT}"}\n`) ||
     quota.take(pino.levels.labels[level] ?? '', record.length)
@@ -80,7 +83,8 @@ export function createLog(
       if (onOwnRecord !== undefined && !SERVICE_OUTPUT.test(record)) onOwnRecord(record)
     },
   }
-  // pino gets the lowest level, because `serf monitor` can show lines that are not printed.
+  // Set pino to the lowest level, because `serf monitor` can also show lines below the configured
+  // level.
   const options = { level: 'trace', base: null, timestamp: pino.stdTimeFunctions.epochTime }
   const setLevel = (level: Level) => {
     minimumLevel = pino.levels.values[level] ?? 0
@@ -103,7 +107,7 @@ function ownLineOf(json: string): Required<LogLine> {
 const LINES_KEPT = 512
 const CHARS_KEPT = 1024 * 1024
 
-/** Stores the newest records of all levels. Formats them only when somebody reads them. */
+/** Stores the most recent log records of all levels, and only formats them when they are read. */
 export class LogLines {
   readonly #records: string[] = []
   readonly #listeners = new Set<(line: string) => void>()

@@ -1,13 +1,13 @@
 /**
- * The `MUSTER_` variables that child processes still inherit. They hold only paths, which an event
- * handler needs to run `muster`.
+ * The `MUSTER_` environment variables that child processes still inherit. They only contain paths,
+ * which an event handler needs in order to run `muster`.
  */
 const INHERITED = ['MUSTER_API_SOCKET', 'MUSTER_RUN_DIR', 'MUSTER_CONFIG_FILE']
 
 /**
- * Removes Muster's settings from the environment of this process, because some of them are secret keys.
- * So no service, handler or hook inherits them.
- * @returns a copy of the environment from before the removal
+ * Removes Muster's settings from this process's environment, so that services, handlers and hooks don't
+ * inherit them. Some of these settings are secret keys.
+ * @returns a copy of the environment as it was before the removal
  */
 export function takeOwnVariables(): NodeJS.ProcessEnv {
   const all = { ...process.env }

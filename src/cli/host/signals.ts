@@ -2,24 +2,28 @@ import type { Agent } from '../../agent/index.ts'
 import { isMainOfContainer, isRestartOfUnit, type Log } from '../../base/tools/index.ts'
 
 /**
- * Handles the signals of the process, also while the agent is still starting:
- * - SIGTERM and SIGINT make the agent drain, leave and stop. A second signal stops it at once.
- * - SIGUSR2 starts a handover: only the agent ends. Services and HAProxy keep running.
- * - SIGTERM from `systemctl restart` starts a handover, too, so that a restart of the only balancer
- *   does not interrupt the site. The next agent then restarts the services one by one.
- * - SIGHUP reloads the configuration. If the agent is still starting, the reload follows the start.
+ * Handles the process's signals, including those that arrive while the agent is still starting:
+ * - SIGTERM and SIGINT make the agent drain, leave the cluster and stop. A second signal stops it
+ *   immediately.
+ * - SIGUSR2 starts a handover: the agent exits, while the services and HAProxy keep running.
+ * - SIGTERM from `systemctl restart` also starts a handover, so that restarting the only load balancer
+ *   doesn't interrupt the site. The next agent then restarts the services one by one.
+ * - SIGHUP reloads the configuration. If the agent is still starting, the reload waits until it is up.
  *
- * A signal that ends the agent also aborts an unfinished start.
+ * A signal that stops the agent also aborts a startup that is still in progress.
  */
 export class Signals {
-  /** The exit status of the process: 1 if the agent failed to end properly. */
+  /** The process's exit code, which is 1 if the agent didn't shut down cleanly. */
   exitCode = 0
   readonly #log: Log
   readonly #skipsLeaveOnInterrupt: boolean
   readonly #startAborter = new AbortController()
-  /** Aborted by a second signal during the start. The started services then end at once. */
+  /**
+   * Aborts if a second signal arrives during startup. Services that have already started are then
+   * stopped immediately.
+   */
   readonly #forceAborter = new AbortController()
-  /** Tells `startAgent` about signals that come during the start. */
+  /** Tells `startAgent` about signals that arrive during startup. */
   readonly startupAbort = {
     signal: this.#startAborter.signal,
     forceStop: this.#forceAborter.signal,
@@ -29,7 +33,7 @@ export class Signals {
   #agent: Agent | undefined
   #reload: (() => void) | undefined
   #endSignalCount = 0
-  /** True if the agent leaves the cluster when it ends. */
+  /** True if the agent should leave the cluster when it stops. */
   #mustLeave = true
   #hasPendingReload = false
 
@@ -49,19 +53,25 @@ export class Signals {
     )
   }
 
-  /** Must be called when the agent is up. Handles the signals that came during the start. */
+  /**
+   * Connects the signal handlers to the agent, and acts on any signals that arrived during startup.
+   * Call this once the agent is up.
+   */
   attach(agent: Agent, reload: () => void): void {
     this.#agent = agent
     this.#reload = reload
-    const mustEnd = this.#startAborter.signal.aborted // by a signal during the start
+    const mustEnd = this.#startAborter.signal.aborted // a signal arrived during startup
     if (mustEnd && this.startupAbort.keepsServices) this.#handleFailure(agent.handover())
     else if (mustEnd) this.#handleFailure(agent.stop({ leave: this.#mustLeave }))
-    // A repeated call of `stop` ends the agent at once.
+    // Calling `stop` a second time stops the agent immediately.
     if (this.#forceAborter.signal.aborted) this.#handleFailure(agent.stop({ leave: false }))
     if (this.#hasPendingReload) reload()
   }
 
-  /** Must be called before the next agent of this process starts. */
+  /**
+   * Disconnects the signal handlers from the agent. Call this before starting another agent in the same
+   * process.
+   */
   detach(): void {
     this.#agent = undefined
     this.#reload = undefined

@@ -7,10 +7,13 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import { type Clock, systemClock } from '../../base/tools/index.ts'
 import { Syslog } from './syslog.ts'
 
-/** `close` waits a second for `logger`. A busy machine may need longer to start it. */
+/**
+ * A clock that extends every timeout to 60 s. `close` only waits one second for `logger`, and a busy
+ * machine may take longer to start it.
+ */
 const longTimeouts: Clock = { ...systemClock, after: (_, run) => systemClock.after(60_000, run) }
 
-/** Puts a `logger` that runs this script before all others in PATH. */
+/** Creates a fake `logger` command that runs `script`, and puts it first in PATH. */
 function withLogger(script: string): string {
   const directory = mkdtempSync(join(tmpdir(), 'syslog-'))
   writeFileSync(join(directory, 'logger'), `#!/bin/sh\n${script}\n`)
@@ -37,12 +40,12 @@ test('logger gets all lines with facility and Serf’s severity, and without dat
   )
   const lines = [135, 134, 133, 132, 131].map(priority => `<${priority}>serf: said\\x0aso n=1\n`)
   expect(readFileSync(join(directory, 'logger.lines'), 'utf8')).toBe(lines.join(''))
-  expect(reasons).toEqual([]) // the end of `logger` after `close` is no failure
+  expect(reasons).toEqual([]) // It isn't a failure when `logger` exits after `close`.
 })
 
 test('a logger that ends at once is reported once, and the next one gets its lines', async () => {
   const directory = withLogger('[ -e "$0.ran" ] || { touch "$0.ran"; exit 3; }; cat > "$0.lines"')
-  // Only the pause between two looks at the log ends.
+  // Extends all timers to 60 s, except for the short pause between two polls of the log.
   const after: Clock['after'] = (ms, run) => systemClock.after(ms < 1_000 ? ms : 60_000, run)
   const syslog = new Syslog(16, { clock: { ...systemClock, after } })
   const reasons: string[] = []
@@ -68,7 +71,11 @@ test('a long line of a service cannot choose its own priority, and keeps its cha
   )
 })
 
-/** Runs statements in a new process, where `syslog` prints its failures. @returns the output */
+/**
+ * Runs `statements` in a new process that has a `syslog` variable, whose failures are printed to
+ * stdout.
+ * @returns the process's stdout
+ */
 async function alone(statements: string): Promise<string> {
   const here = (path: string) => JSON.stringify(resolve(import.meta.dirname, path))
   const program = `
@@ -97,7 +104,8 @@ test('a logger that reads nothing is reported once, and at most a mebibyte waits
 })
 
 test('without a free file descriptor for logger, lines are lost and nothing is thrown', async () => {
-  // The limit comes after the imports, because Node's loader can have more files open at once.
+  // The limit is lowered after the imports, because Node's module loader may open more than 64 files at
+  // once.
   const fill = `execSync('prlimit --nofile=64 --pid ' + process.pid); try { for (;;) openSync('/dev/null') } catch {}`
   const printed = await alone(`${fill}; syslog.write(30, '{"msg":"x"}'); await syslog.close()`)
   expect(printed).toMatch(/^spawn .*EMFILE\n$/)

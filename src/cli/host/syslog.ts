@@ -12,11 +12,11 @@ const NOTICE = 5
 const TAG = 'serf'
 
 /**
- * Copies the agent's own log to the host's syslog. Unsent lines wait in memory, because the agent has
- * no log file from which to read them later.
+ * Copies the agent's own log to the host's syslog. Lines that haven't been sent yet are buffered in
+ * memory, because the agent has no log file to read them from later.
  */
 export class Syslog {
-  /** Called only for the first failure. */
+  /** Called the first time that a line can't be written to syslog. Later failures aren't reported. */
   onFailure: (reason: string) => void = () => undefined
   readonly #clock: Clock
   readonly #waiting = new MemoryLog()
@@ -42,7 +42,7 @@ export class Syslog {
       this.#reportFailure('the logger command is too slow: its backlog of log lines exceeds 1 MiB')
   }
 
-  /** Writes the remaining lines, for at most a second. */
+  /** Flushes the buffered lines, and gives up after one second. */
   close(): Promise<void> {
     this.#closing ??= this.#scope[Symbol.asyncDispose]()
     return this.#closing

@@ -8,7 +8,7 @@ export interface ApiOptions extends OutputOptions {
   readonly socket?: string
 }
 
-/** Returns the path of the agent's socket: `--socket`, else the default. */
+/** Returns the path of the agent's socket, which is the value of `--socket` or the default path. */
 export function socketOf(options: ApiOptions): string {
   return options.socket ?? defaultSocket(process.env)
 }
@@ -19,8 +19,8 @@ export interface ReasonOptions {
 }
 
 /**
- * Returns `--force` and `--reason` as parameters of a request.
- * @throws UsageError if the reason is invalid, or missing with `--force`
+ * Converts `--force` and `--reason` to request parameters.
+ * @throws UsageError if the reason is invalid, or if `--force` is used without a reason
  */
 export function reasonParams({ force, reason }: ReasonOptions): ReasonOptions {
   if (force === true && reason === undefined)

@@ -1,4 +1,4 @@
-/** Finds and reads the application's files in the current folder. */
+/** Finds and reads `muster.yaml` and its override files in the current directory. */
 import { existsSync, lstatSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { parseDocument } from 'yaml'
@@ -12,23 +12,33 @@ import {
 } from '../../application/index.ts'
 import { printMessage } from '../output/output.ts'
 
-/** A larger file is something else, such as a lock file. */
+/**
+ * A file larger than this is assumed to be something other than a Muster configuration, such as a lock
+ * file.
+ */
 const FILE_BYTES_MAX = 256 * 1024
 
 export interface FileOptions {
   readonly file?: string | undefined
 }
 
-/** Returns the file that `--file` or MUSTER_FILE names. */
+/**
+ * Returns the override file, such as `staging.yaml`, that the user chose with `--file` or
+ * `MUSTER_FILE`.
+ */
 export function secondFileOf({ file }: FileOptions): string | undefined {
   return file ?? process.env['MUSTER_FILE']
 }
 
-/** Returns the paths of the application's files. @throws UsageError */
+/**
+ * Returns the path of `muster.yaml`, followed by the path of the override file if the user chose one.
+ * @throws UsageError if the override file isn't a YAML file in the current directory
+ */
 export function filesOf(options: FileOptions): string[] {
   const file = secondFileOf(options)
   if (file === undefined || resolve(file) === resolve(APPLICATION_FILE)) return [APPLICATION_FILE]
-  // `filesWithOwnHosts` must find it.
+  // The override file must be a YAML file in the current directory, because `filesWithOwnHosts` only
+  // looks for those.
   if (dirname(resolve(file)) !== resolve('.') || !isYaml(file))
     throw new UsageError(
       `${options.file === undefined ? 'MUSTER_FILE' : 'the option --file'} must name a .yaml file in the same directory as ${APPLICATION_FILE}, not "${file}"`,
@@ -37,9 +47,11 @@ export function filesOf(options: FileOptions): string[] {
 }
 
 /**
- * True if the current folder has the file of an application, and not that of a host.
- * @throws UsageError if root would follow the file of another user. On a host, an application could write
- * one, and so send root's commands and their input to a stranger. Git's `safe.directory` has the same reason
+ * Returns true if the current directory contains an application's `muster.yaml`, as opposed to an
+ * agent's configuration of the same name.
+ * @throws UsageError if the command runs as root and the file belongs to another user. An application
+ *   on a host could otherwise write such a file to redirect root's commands and their input to an
+ *   attacker. Git has `safe.directory` for the same reason.
  */
 export function hasApplicationFile(): boolean {
   if (keysIn(APPLICATION_FILE).length === 0) return false
@@ -50,14 +62,20 @@ export function hasApplicationFile(): boolean {
   )
 }
 
-/** Lists the second files that may lead to another cluster, such as that of staging. */
+/**
+ * Lists the override files that set both `name` and `hosts`. Such a file may refer to a different
+ * cluster, such as a staging environment.
+ */
 export function filesWithOwnHosts(): string[] {
   return readdirSync('.').filter(
     path => isYaml(path) && path !== APPLICATION_FILE && keysIn(path).length === 2,
   )
 }
 
-/** Reads the application's files, and prints its name. @throws UsageError, ConfigError */
+/**
+ * Reads `muster.yaml` and the override file, if there is one, and prints the application's name.
+ * @throws UsageError or ConfigError if a file is missing or invalid
+ */
 export function loadApplication(options: FileOptions): ApplicationSpec {
   const files = filesOf(options).map(path => {
     if (!existsSync(path))
@@ -72,10 +90,13 @@ export function loadApplication(options: FileOptions): ApplicationSpec {
   return application
 }
 
-/** Returns the values for `${NAME}`. The environment beats the file, as in Compose. */
+/**
+ * Returns the values to substitute for `${NAME}` in `muster.yaml`. As in Compose, environment variables
+ * take precedence over the values in `VARIABLES_FILE`.
+ */
 export function variables(): Readonly<Record<string, string | undefined>> {
   const stats = lstatSync(VARIABLES_FILE, { throwIfNoEntry: false })
-  // A link in a repository could lead to any secret of this computer.
+  // Refuse symlinks, because a symlink in a repository could point to any secret on the user's machine.
   if (stats?.isFile() === false)
     throw new UsageError(`${VARIABLES_FILE} must be a regular file, not a symlink or a directory`)
   return { ...(stats && parseEnvFile(readFileSync(VARIABLES_FILE, 'utf8'))), ...process.env }
@@ -85,7 +106,10 @@ function isYaml(path: string): boolean {
   return /\.ya?ml$/.test(path)
 }
 
-/** Returns those of the keys `name` and `hosts` that a file has, also if it has errors. */
+/**
+ * Returns which of the top-level keys `name` and `hosts` a YAML file contains, even if the file has
+ * errors.
+ */
 function keysIn(path: string): string[] {
   const stats = statSync(path, { throwIfNoEntry: false })
   if (!stats?.isFile() || stats.size > FILE_BYTES_MAX) return []

@@ -1,7 +1,10 @@
 import { nearest, UsageError } from '../../base/tools/index.ts'
 
 const OPEN_SHELL = "to open a shell with a service's code and environment: muster run SERVICE -- sh"
-/** Commands that people know from Docker, Heroku, Fly, Kamal or Terraform, and how to do the same with Muster. */
+/**
+ * Commands that people know from Docker, Heroku, Fly, Kamal or Terraform, and how to do the same with
+ * Muster.
+ */
 const EQUIVALENTS = new Map([
   ['ps', 'to see what is running: muster status'],
   ['exec', "to run a command with a service's code and environment: muster run SERVICE -- COMMAND"],
@@ -19,8 +22,8 @@ const EQUIVALENTS = new Map([
 ])
 
 /**
- * Adds a second dash to long options, because Commander reads Serf's form `-node` as
- * `-n -o -d -e`. Options of one letter stay as they are, and so do all arguments after `--`.
+ * Converts Serf's single-dash long options, such as `-node`, to `--node`, because Commander would read
+ * `-node` as `-n -o -d -e`. Single-letter options and all arguments after `--` are left unchanged.
  */
 export function withTwoDashes(args: readonly string[]): string[] {
   const end = args.includes('--') ? args.indexOf('--') : args.length

@@ -9,34 +9,53 @@ export interface CommandSpec {
   /** Further help, for example about exit statuses. */
   readonly notes?: string
   readonly examples: readonly string[]
-  /** How the command connects to the agent, if at all. `rpc` is Serf's RPC. */
+  /** How the command connects to the agent: through the HTTP API, through Serf's RPC, or not at all. */
   readonly connection: 'api' | 'rpc' | 'none'
-  /** Set if the command runs on the application's hosts when it is typed in an application's folder. */
+  /**
+   * If this is set and the user runs the command in an application's directory, the command is
+   * forwarded to one of the application's hosts.
+   */
   readonly remote?: Remote
-  /** False if the command has no `-o`. */
+  /** False if the command doesn't support the `-o` option for JSON output. */
   readonly printsJson?: false
   /**
-   * Runs the command. To fail, it sets `process.exitCode`, or throws an error that `exit.ts` maps to an
-   * exit status.
+   * Runs the command. To report a failure, set `process.exitCode` or throw an error, which `exit.ts`
+   * maps to an exit code.
    */
   readonly run: (options: object, args: readonly string[], parsed: Command) => Promise<void>
 }
 
 /** Describes how a command runs on the hosts of an application. */
 export interface Remote {
-  /** Runs on this computer instead, unless the user names a host or another application. */
+  /**
+   * Runs on the user's machine instead of forwarding the command, unless the user specifies a host or a
+   * different application.
+   */
   readonly runHere?: (application: ApplicationSpec, options: OptionValues) => Promise<void>
-  /** True if the first argument can be a service, by its name in the application's file. */
+  /** True if the first argument can be the name of a service, as written in `muster.yaml`. */
   readonly takesService?: true
-  /** Set if the first argument is an application. It is the folder's own: `always`, or unless the user names a host. */
+  /**
+   * Set if the first argument is an application, which defaults to the application in the current
+   * directory. With `true`, the default only applies if the user doesn't specify a host. With
+   * `'always'`, it applies regardless.
+   */
   readonly takesApplication?: true | 'always'
-  /** True if the second argument is a service, and means its pool. Without it, the command gets the application. */
+  /**
+   * True if the second argument is a service name that stands for the service's pool. If the argument
+   * is omitted, the application's name is passed instead.
+   */
   readonly takesPoolSecond?: true
-  /** True if the command gets `--all-hosts`, unless the user names a host. */
+  /** True if `--all-hosts` is added to the command when the user doesn't specify a host. */
   readonly allHosts?: true
-  /** True if it must run on a host of that service. Default: on a balancer, if one answers. */
+  /**
+   * True if the command must run on a host of the service in its first argument. By default, it runs on
+   * a load balancer if one is reachable.
+   */
   readonly needsServiceHost?: true
-  /** If the first argument is one of these `names`, the command runs on this computer instead. */
+  /**
+   * Subcommands that run on the user's machine. If the first argument is one of `names`, `run` is
+   * called instead of forwarding the command.
+   */
   readonly actions?: {
     readonly names: readonly string[]
     readonly run: (
@@ -45,14 +64,17 @@ export interface Remote {
       args: readonly string[],
     ) => Promise<void>
   }
-  /** Tells what the command changes: the service in its first argument, or the whole cluster. */
+  /**
+   * Returns what the command would change: the service in its first argument, the whole cluster, or
+   * nothing (undefined).
+   */
   readonly changes?: (
     options: OptionValues,
     args: readonly string[],
   ) => 'service' | 'cluster' | undefined
 }
 
-/** Makes the option that chooses a second file of the application. */
+/** Creates the `--file` option, which selects a file whose settings override `muster.yaml`. */
 export function fileOption(flags = '-f, --file <FILE>'): Option {
   return option(
     flags,
@@ -60,12 +82,15 @@ export function fileOption(flags = '-f, --file <FILE>'): Option {
   )
 }
 
-/** @param flags as Commander takes them, such as `-n, --number <COUNT>` */
+/**
+ * Creates a command-line option.
+ * @param flags in Commander's syntax, such as `-n, --number <COUNT>`
+ */
 export function option(flags: string, description: string): Option {
   return new Option(flags, description)
 }
 
-/** Makes an option that can be repeated. Its value is a list. */
+/** Creates an option that can be repeated, and whose values are collected in a list. */
 export function listOption(flags: string, description: string): Option {
   return new Option(flags, `${description}; repeatable`).argParser(
     (text: string, earlier: string[] | undefined) => [...(earlier ?? []), text],
@@ -73,8 +98,9 @@ export function listOption(flags: string, description: string): Option {
 }
 
 /**
- * Separates a command's own arguments from a program that it runs. Commander has them in one list.
- * @returns `program`: the words after `--`, or undefined without `--`
+ * Splits a command's arguments at `--`, because Commander merges both parts into one list.
+ * @returns the command's own `args`, and the `program` to run, which consists of the arguments after
+ *   `--` and is undefined if there is no `--`
  */
 export function splitAtDashes({ args, parent }: Command) {
   const typed = parent?.args ?? []

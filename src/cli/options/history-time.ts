@@ -1,7 +1,7 @@
 import { parseDuration, UsageError } from '../../base/tools/index.ts'
 import { localIso } from '../output/local-time.ts'
 
-/** The forms of a time, for the help. */
+/** Examples of the accepted time formats, for use in help texts. */
 export const TIME_EXAMPLES = '10m (ago), 12:03:07 (today), yesterday, 2026-11-21T12:03:07'
 
 const DAY_MS = 24 * 3_600_000
@@ -9,15 +9,15 @@ const FORMATS =
   '12:03:07 (today), 2026-11-21T12:03:07 (optionally with a time zone), yesterday or 10m (ten minutes ago)'
 
 /**
- * Parses a time in one of these forms:
- * - an age: `10m`, `-10m` or `10 minutes ago`
- * - a time of today: `12:03` or `12:03:07.5`
- * - midnight: `today` or `yesterday`
- * - a date in ISO 8601, with or without a time
+ * Parses a time in one of these formats:
+ * - a relative time: `10m`, `-10m` or `10 minutes ago`
+ * - a time of day, meaning today: `12:03` or `12:03:07.5`
+ * - `today` or `yesterday`, meaning the start of that day
+ * - an ISO 8601 date, with or without a time
  *
- * A time without a time zone is local.
+ * A time without a time zone is interpreted as local time.
  * @returns milliseconds since 1970
- * @throws UsageError if the text is not a time, or the time is in the future
+ * @throws UsageError if `text` isn't a time, or if the time is in the future
  */
 export function parseTime(option: string, text: string, nowMs: number): number {
   const ms = parseAgo(text, nowMs) ?? parseToday(text, nowMs) ?? parseDate(text)
@@ -35,7 +35,7 @@ function parseAgo(text: string, nowMs: number): number | undefined {
   const age = text
     .replace(/^-/, '')
     .replace(/^(\d+) ?(s|m|h|d)(?:ec|econd|in|inute|our|ay)?s? ago$/, '$1$2')
-  const [, days] = /^(\d{1,5})d$/.exec(age) ?? [] // `parseDuration` knows no days
+  const [, days] = /^(\d{1,5})d$/.exec(age) ?? [] // `parseDuration` doesn't support days
   const agoMs = days === undefined ? parseDuration(age) : Number(days) * DAY_MS
   return agoMs === undefined ? undefined : nowMs - agoMs
 }
@@ -51,7 +51,10 @@ function parseToday(text: string, nowMs: number): number | undefined {
   return new Date(nowMs).setHours(Number(hours), Number(minutes), 0, Math.round(Number(seconds) * 1000))
 }
 
-/** Reads a date without a time as local midnight. `Date.parse` alone would use UTC. */
+/**
+ * Parses an ISO 8601 date with an optional time. A date without a time means local midnight, whereas
+ * `Date.parse` alone would assume UTC.
+ */
 function parseDate(text: string): number | undefined {
   const format = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d{1,6})?)?)(Z|[+-]\d\d:\d\d)?)?$/
   const [, date, time = '00:00', zone = ''] = format.exec(text) ?? []
@@ -59,8 +62,8 @@ function parseDate(text: string): number | undefined {
 }
 
 /**
- * Formats a time of today as `12:03:07.123`, and of another day as `2026-11-20 12:03:07.123`.
- * `--at` accepts both forms.
+ * Formats a timestamp as `12:03:07.123` if it is from today, and as `2026-11-20 12:03:07.123`
+ * otherwise. The `--at` option accepts both formats.
  */
 export function formatTime(ms: number, nowMs: number): string {
   const [text, today] = [localIso(ms), localIso(nowMs).slice(0, 10)]

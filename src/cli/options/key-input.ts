@@ -13,8 +13,9 @@ export interface KeyOptions {
 }
 
 /**
- * Returns the keys of `--key-file`. The file has the cluster key and, for a
- * balancer, the balancer key. @throws UsageError
+ * Reads the file given with `--key-file`, which contains the cluster key and, for a load balancer, the
+ * balancer key. Both keys are undefined if the option isn't set.
+ * @throws UsageError if the file is unreadable or empty
  */
 export async function givenKeys({ keyFile }: KeyOptions) {
   const [key, balancerKey] = keyFile === undefined ? [] : await readKeys(keyFile)
@@ -22,9 +23,10 @@ export async function givenKeys({ keyFile }: KeyOptions) {
 }
 
 /**
- * Reads keys from a file. Keys do not belong on a command line, where each local user can see them.
- * @param path the file, or `-` for the standard input
- * @throws UsageError
+ * Reads whitespace-separated keys from a file. Keys aren't accepted on the command line, because every
+ * local user could see them there.
+ * @param path the file, or `-` for standard input
+ * @throws UsageError if the file is unreadable or empty
  */
 export async function readKeys(path: string): Promise<string[]> {
   const name = path === '-' ? 'standard input' : path

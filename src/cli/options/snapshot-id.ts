@@ -1,6 +1,10 @@
 import { printable, UsageError } from '../../base/tools/index.ts'
 
-/** Checks the value of `--snapshot`, which is the beginning of an ID. @throws UsageError */
+/**
+ * Validates the value of `--snapshot`, which must be a snapshot ID or a prefix of at least 4 hex
+ * digits.
+ * @throws UsageError if the value is invalid
+ */
 export function toSnapshotId(text: string): string {
   if (/^[0-9a-f]{4,64}$/.test(text)) return text
   throw new UsageError(

@@ -7,8 +7,8 @@ interface Dirs {
 }
 
 /**
- * The run directory of an agent that runs in a container without root. Commands look for its socket
- * here.
+ * The fallback run directory for an agent that runs in a container as a user other than root. Commands
+ * also look for the agent's socket here.
  */
 const OWN_RUN_DIR = '/tmp/muster'
 
@@ -21,15 +21,19 @@ export function dirsForContainer(): Dirs | undefined {
   return isStandard ? undefined : { state: join(OWN_RUN_DIR, 'state'), run: OWN_RUN_DIR }
 }
 
-/** Returns MUSTER_API_SOCKET if it is not empty, else the socket in the run directory. */
+/**
+ * Returns the value of `MUSTER_API_SOCKET`, or the path of the socket in the run directory if that
+ * variable is unset or empty.
+ */
 export function defaultSocket(env: Readonly<Record<string, string | undefined>>): string {
   return env['MUSTER_API_SOCKET'] || `${env['MUSTER_RUN_DIR'] || defaultRunDir()}/agent.sock`
 }
 
 /**
- * Returns the directory in which to look for the agent's socket. Prefers `standard`.
- * @param own the fallback of an agent that cannot write to /run, as in a container. It is returned if
- * only this directory has a socket. It must belong to this user, because anybody could have created it
+ * Returns the directory in which to look for the agent's socket, which is normally `standard`.
+ * @param own the directory of an agent that can't write to /run, for example in a container. It is only
+ *   returned if it contains a socket and `standard` doesn't. It must also belong to the current user,
+ *   because anyone could have created it.
  */
 export function defaultRunDir(standard = '/run/muster', own = OWN_RUN_DIR): string {
   const isOwn = lstatSync(own, { throwIfNoEntry: false })?.uid === process.getuid?.()

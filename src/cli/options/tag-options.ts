@@ -1,6 +1,9 @@
 import { UsageError } from '../../base/tools/index.ts'
 
-/** Parses arguments of the form `KEY=VALUE`. @throws UsageError for other forms */
+/**
+ * Parses arguments of the form `KEY=VALUE`.
+ * @throws UsageError if an argument has a different form
+ */
 export function tagsFrom(texts: readonly string[]): Record<string, string> {
   const invalid = texts.find(text => text.indexOf('=') <= 0)
   if (invalid !== undefined) throw new UsageError(`"${invalid}" is not a tag; write KEY=VALUE`)

@@ -1,9 +1,9 @@
 import { UsageError } from '../../base/tools/index.ts'
 
 /**
- * Checks a value that must be in a list.
- * @param what names the value in the error, such as `--template`
- * @throws UsageError
+ * Returns `text` if it is one of `choices`.
+ * @param what the option or argument to mention in the error message, such as `--template`
+ * @throws UsageError if `text` isn't one of the choices
  */
 export function toChoice<T extends string>(what: string, text: string, choices: readonly T[]): T {
   const found = choices.find(choice => choice === text)

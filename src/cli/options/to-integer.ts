@@ -1,8 +1,8 @@
 import { UsageError } from '../../base/tools/index.ts'
 
 /**
- * Parses the value of an option. Returns undefined if the option is not given.
- * @throws UsageError if the text is not a number from `min` to `max`
+ * Parses an option's value as an integer. Returns undefined if the option wasn't given.
+ * @throws UsageError if `text` isn't a whole number from `min` to `max`
  */
 export function toInteger(flag: string, text: string, min: number, max: number): number
 export function toInteger(

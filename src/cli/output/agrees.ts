@@ -1,6 +1,9 @@
 import { createInterface } from 'node:readline/promises'
 
-/** Asks a question that must be answered with yes. False without a terminal, and after Ctrl-C or Ctrl-D. */
+/**
+ * Asks a yes/no question, and returns true if the user answers yes. Returns false if there is no
+ * terminal, or if the user presses Ctrl-C or Ctrl-D.
+ */
 export async function agrees(question: string): Promise<boolean> {
   if (!process.stdin.isTTY) return false
   const lines = createInterface({ input: process.stdin, output: process.stderr })

@@ -17,7 +17,10 @@ export function headlineText({ headline, status }: Summary): string {
   return printable(`${headline} (status: ${status})`)
 }
 
-/** Lists the alerts that are not inhibited, the worst first. A fault has three lines, and other alerts one. */
+/**
+ * Formats the alerts that aren't inhibited, the most severe first. An alert for which `isFault` is true
+ * takes three lines, and any other alert takes one.
+ */
 export function alertsText(alerts: readonly Alert[], nowMs: number): string {
   const shown = alerts.filter(({ isInhibited }) => !isInhibited).toSorted(bySeverity)
   const lines = [...groupBy(shown, ({ code, severity }) => `${code} ${severity}`).values()].flatMap(

@@ -1,4 +1,6 @@
-/** Formats `muster status NAME`. A usual application fits on one screen. */
+/**
+ * Formats the output of `muster status NAME`, which should fit on one screen for a typical application.
+ */
 import {
   type ApplicationStatus,
   deployOrigin,
@@ -19,7 +21,11 @@ import { formatTable } from './table.ts'
 
 const DEPLOYS_SHOWN = 4
 
-/** @param visits a table that replaces the list of domains */
+/**
+ * Formats the status of an application.
+ * @param visits an already formatted table. If it isn't empty, it is shown instead of the plain list of
+ *   domains.
+ */
 export function applicationText(
   application: ApplicationStatus,
   nowMs: number,
@@ -66,7 +72,7 @@ function countsText({ requests, failed, clientErrors, times }: RequestCounts): s
   return `${all} in 5 min, ${bad} failed, ${refused} got a 4xx${speed ?? ''}`
 }
 
-/** Replicas with the same state and the same note share a row. */
+/** Returns the table rows for a service. Replicas with the same state and the same note share a row. */
 function serviceRows({ name, replicas }: ReportService): string[][] {
   if (replicas.length === 0) return [[name, 'none', '-']]
   return [...groupBy(replicas, ({ state, note }) => `${state} ${note}`).values()].map(alike => {

@@ -5,7 +5,11 @@ export function hasTerminal(): boolean {
   return process.stdin.isTTY === true && process.stderr.isTTY === true
 }
 
-/** Asks on the terminal. @throws UsageError after Ctrl-C or Escape */
+/**
+ * Prompts the user on the terminal and returns the answer. The answers to a multiple-choice question
+ * are joined with spaces.
+ * @throws UsageError if the user presses Ctrl-C or Escape
+ */
 export async function ask({
   text,
   default: initialValue,
@@ -15,7 +19,8 @@ export async function ask({
   check,
 }: Question): Promise<string> {
   const prompts = await import('@clack/prompts')
-  // A stranger's repository chooses some of these words.
+  // Escape control characters, because parts of the question come from the repository, which may be
+  // untrusted.
   const common = { message: printableLines(text), output: process.stderr }
   const options = Object.entries(choices ?? {}).map(([value, label]) => ({
     value,

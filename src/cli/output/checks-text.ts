@@ -7,7 +7,10 @@ import { formatOf, type OutputOptions, print, printJson, printMessage } from './
 export const NEEDS_KEY =
   'other hosts were not asked, because agents can only query each other if they have a cluster key (see muster keygen and cluster.encrypt) and api.peer_port is enabled'
 
-/** Prints the result of `muster doctor`. A warning makes the exit status 1. @param more further fields for `-o json` */
+/**
+ * Prints the result of `muster doctor`, and sets the exit code to 1 if there is a warning or worse.
+ * @param more additional fields for the output of `-o json`
+ */
 export function printChecks(
   { needsKey, ...checks }: Checks,
   options: OutputOptions,

@@ -10,7 +10,11 @@ const STATES = {
   unused: 'unused',
 }
 
-/** Empty if there is nothing to say. @param status its backups take the place of the generation and the folder */
+/**
+ * Formats a table of volumes. Returns an empty string if there are no volumes and all hosts responded.
+ * @param status if given, the table shows each volume's last backup instead of its generation and
+ *   directory
+ */
 export function volumesText(
   { volumes, silentHosts }: VolumeList,
   status?: { backups: readonly VolumeReport[]; nowMs: number },

@@ -1,10 +1,11 @@
-/** The sentences about restarts. */
+/** Messages about restarting a service. */
 import type { RolloutOutcome } from '../../replicas/rollout/responses.ts'
 import { printable, printableLine, shell } from '../../base/tools/index.ts'
 
 /**
- * Says how the restart of a service has ended.
- * @param name the text's first word: the service's name, or the host's name if the command names hosts
+ * Describes the outcome of restarting a service.
+ * @param name the name that the message begins with: the service's name, or the host's name if the user
+ *   specified hosts
  */
 export function outcomeText(name: string, outcome: RolloutOutcome): string {
   const { state, sentence, why, output, service } = outcome
@@ -22,8 +23,9 @@ export function outcomeText(name: string, outcome: RolloutOutcome): string {
 }
 
 /**
- * Warns that the old replica stops before the new one starts.
- * @param name the text's first word: the service's name, or the host's name if the command names hosts
+ * Returns a warning that the old instance has to stop before the new instance starts.
+ * @param name the name that the message begins with: the service's name, or the host's name if the user
+ *   specified hosts
  */
 export function stopsFirstText(name: string): string {
   return `${printable(name)}: the old and new instances cannot run side by side on this host, so the old one stops first, and the service is one replica short until the new one is ready. To avoid this, don't use a fixed port`

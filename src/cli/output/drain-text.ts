@@ -3,14 +3,14 @@ import { formatAge, formatCount, printable } from '../../base/tools/index.ts'
 import { connectionsText } from '../../balancer/vip/sentences.ts'
 import { formatTable } from './table.ts'
 
-/** Says why a drain is not done, for example `12 sessions left on lb-1, oldest 3 m`. */
+/** Describes what a drain is still waiting for, for example `12 sessions left on lb-1, oldest 3 m`. */
 export function progressText(drain: DrainReport): string {
   const { balancers, sessions, oldestMs, heldBack: poolWithSuspendedDrain, silent } = drain
   const namesOf = (some: DrainReport['balancers']) => joinNames(some.map(({ name }) => name))
   const withSessions = namesOf(balancers.filter(balancer => balancer.sessions > 0))
   const withCookies = namesOf(balancers.filter(balancer => balancer.bound && balancer.sessions === 0))
   const withNewClients = namesOf(balancers.filter(balancer => balancer.open))
-  // Balancers in `withNewClients` are not repeated here.
+  // Leave out the load balancers that are already listed in `withNewClients`.
   const unconfirmed = namesOf(balancers.filter(balancer => !balancer.confirmed && !balancer.open))
   const oldest = oldestMs === undefined ? '' : `, oldest ${formatAge(oldestMs)}`
   const parts = (drain.replicas ?? []).map(({ service, count, hasOtherPlace }) => {
@@ -19,14 +19,16 @@ export function progressText(drain: DrainReport): string {
       ? `waiting until other hosts have replaced ${replicas}`
       : `no other host has capacity for ${replicas}`
   })
-  // Until they are replaced, replicas take new clients as planned.
+  // Replicas are meant to keep accepting new clients until they are replaced, so there is nothing else
+  // to report yet.
   if (parts.length > 0 && !drain.forced) return parts.join('; ')
   parts.push(...addressProgress(drain))
   if (withSessions !== '')
     parts.push(`${formatCount(sessions, 'session')} left on ${withSessions}${oldest}`)
   if (withCookies !== '')
     parts.push(`clients with a session cookie are still arriving through ${withCookies}`)
-  // New clients are expected while the drain is suspended, so one of these texts is enough.
+  // A suspended drain always lets new clients through, so don't report the new clients as well as the
+  // suspension.
   if (poolWithSuspendedDrain !== undefined)
     parts.push(`stays in rotation until pool ${poolWithSuspendedDrain} has another live server`)
   else if (withNewClients !== '') parts.push(`still gets new clients on ${withNewClients}`)

@@ -9,7 +9,10 @@ export const EXIT = {
   unreachable: 3,
   refused: 4,
   timedOut: 5,
-  /** `plan --detailed-exitcode` found changes. Terraform uses 2, which is `usage` here. */
+  /**
+   * `plan --detailed-exitcode` found changes. Terraform uses exit code 2 for this, but Muster already
+   * uses 2 for usage errors.
+   */
   changes: 6,
 } as const
 
@@ -25,7 +28,7 @@ const USAGE_ERRORS: ReadonlySet<string> = new Set([
   'BALANCER_CONFIG_REFUSED',
 ])
 
-/** Chooses the exit status by the `code` of the error. An unknown error gives 1. */
+/** Chooses the exit code based on the error's `code`. An unknown error results in exit code 1. */
 export function exitCodeOf(thrown: unknown): number {
   const code = codeOf(thrown)
   if (USAGE_ERRORS.has(code) || isInvalidRequest(thrown)) return EXIT.usage
@@ -35,36 +38,39 @@ export function exitCodeOf(thrown: unknown): number {
   return EXIT.failed
 }
 
-/** Returns the exit status of a program as a shell does. After a signal, that is 128 plus its number. */
+/**
+ * Converts the way a program exited to an exit code, as a shell does. For a program that was killed by
+ * a signal, this is 128 plus the signal's number.
+ */
 export function statusAfter(reason: NonNullable<Agent['failure']>): number {
   if (reason.code === 'killed') return 128 + (constants.signals[reason.signal as NodeJS.Signals] ?? 0)
   return reason.code === 'exited' ? (reason.status ?? EXIT.failed) : EXIT.failed
 }
 
 /**
- * True if the agent has answered that the request is invalid (HTTP status 400) or too long (414),
- * or that the configuration is wrong (422).
+ * Returns true if the agent responded that the request is invalid (HTTP status 400) or too long (414),
+ * or that the configuration is invalid (422).
  */
 function isInvalidRequest(thrown: unknown): boolean {
   const status = thrown instanceof Error && 'status' in thrown ? thrown.status : undefined
   return codeOf(thrown) === 'API_RESPONSE' && [400, 414, 422].includes(status as number)
 }
 
-/** Advice for errors whose own messages contain no advice. */
+/** Advice to append to errors whose messages don't say what to do, by error code. */
 const HINTS: Readonly<Record<string, string>> = {
   RPC_AUTH: "pass the agent's RPC key with -rpc-auth or in SERF_RPC_AUTH",
   RPC_CLOSED:
     "either the agent exited, or the request was invalid (for example, it had a bad filter). See the agent's log",
 }
 
-/** Returns the message of an error, with advice if the message has none. */
+/** Returns an error's message, followed by the advice from `HINTS` if there is any for its code. */
 export function errorText(thrown: unknown): string {
   const hint = HINTS[codeOf(thrown)]
   const message = messageOf(thrown).trimEnd()
   return hint === undefined ? message : `${message}: ${hint}`
 }
 
-/** Prints an error without secrets, and sets the exit status. Does not end the process. */
+/** Prints an error with its secrets hidden, and sets the exit code. The process keeps running. */
 export function fail(thrown: unknown): void {
   process.stderr.write(`muster: ${printableLines(hideSecrets(errorText(thrown)))}\n`)
   process.exitCode = exitCodeOf(thrown)

@@ -7,7 +7,10 @@ export function failuresTitle({ failed, fromMs, untilMs }: FailureList): string 
   return `${formatCount(failed, 'request')} failed in the last ${formatAge(untilMs - fromMs)}`
 }
 
-/** Formats the failed requests as a table, followed by notes about requests that are not in it. */
+/**
+ * Formats up to `rowsMax` failed requests as a table, followed by notes about requests that the table
+ * doesn't show.
+ */
 export function failureLines(
   { requests, untilMs, missing, notes, failed }: FailureList,
   rowsMax: number,
@@ -30,7 +33,9 @@ export function failureLines(
   ]
 }
 
-/** Lists the slowest paths, with a title. Empty if no response was slow. */
+/**
+ * Formats the slowest paths as a table with a title. Returns no lines if there were no slow responses.
+ */
 export function slowLines({ slow = [], fromMs, untilMs }: FailureList, rowsMax: number): string[] {
   if (slow.length === 0) return []
   const rows = slow

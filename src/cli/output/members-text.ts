@@ -5,18 +5,21 @@ import { usesColour } from './output.ts'
 import { sortedRecord } from './sorted.ts'
 import { formatTable } from './table.ts'
 
-/** Formats members like `serf members`, but sorted by name, and without the tags that only agents read. */
+/**
+ * Formats members like `serf members`, but sorted by name, and without the tags that only agents read.
+ */
 export function membersText(members: readonly SerfMember[], isDetailed: boolean): string {
   const rows = [...members].sort(byName).map(member => {
     const row = memberCells({ ...member, tags: readableTags(member.tags) }, isDetailed)
-    // A member that fails often (`flaps`) stays `failed` for a while after its return.
+    // A member that keeps failing (`flaps`) is still treated as `failed` for a while after it comes
+    // back.
     const held = member.isHeld === true ? ', held back' : ''
     return isDetailed && member.flaps !== undefined ? [...row, `Flaps: ${member.flaps}${held}`] : row
   })
   return formatTable(rows, usesColour() ? paintStatus : undefined).trim()
 }
 
-/** Returns the row of a member in Serf's table. */
+/** Returns the cells of a member's row, as in the table of `serf members`. */
 function memberCells(member: SerfMember, isDetailed: boolean): string[] {
   const row = [member.name, formatAddress(member), member.status, tagsText(member.tags)]
   const protocol = `protocol ${member.delegateCur} (reads ${member.delegateMin} to ${member.delegateMax})`
@@ -32,7 +35,7 @@ function tagsText(tags: Readonly<Record<string, string>>): string {
 }
 
 const STATUS_COLUMN = 2
-/** ANSI codes of green, yellow, faint and red. */
+/** The ANSI codes for green, yellow, faint and red. */
 const COLOURS: Readonly<Record<string, number>> = { alive: 32, leaving: 33, left: 2, failed: 31 }
 
 function paintStatus(cell: string, column: number): string {
@@ -40,12 +43,12 @@ function paintStatus(cell: string, column: number): string {
   return colour === undefined ? cell : `\u001b[${colour}m${cell}\u001b[0m`
 }
 
-/** Returns the members in the form of Serf's JSON, which has null instead of an empty list. */
+/** Converts the members to Serf's JSON format, which uses null instead of an empty list. */
 export function membersJson(members: readonly SerfMember[]): object {
   return { members: members.length === 0 ? null : [...members].sort(byName).map(printableMember) }
 }
 
-/** Returns a member in the form of Serf's JSON, without control characters in the name. */
+/** Converts a member to Serf's JSON format, without control characters in its name. */
 export function printableMember(member: SerfMember): object {
   return { ...memberJson(member), name: printable(member.name) }
 }
@@ -54,14 +57,14 @@ function byName(a: SerfMember, b: SerfMember): number {
   return a.name < b.name ? -1 : 1
 }
 
-/** Returns a member in the form of Serf's JSON. The keys are in Serf's order. */
+/** Converts a member to Serf's JSON format, with the keys in the same order as in Serf. */
 function memberJson(member: SerfMember) {
   const { name, port, status } = member
   const protocol = { max: member.delegateMax, min: member.delegateMin, version: member.delegateCur }
   return { name, addr: formatAddress(member), port, tags: sortedRecord(member.tags), status, protocol }
 }
 
-/** A line of `muster members --watch`. */
+/** A change to a member, which `muster members --watch` prints as one line. */
 export interface WatchedChange {
   readonly change: 'joined' | 'updated' | 'gone' | SerfMember['status']
   readonly member: SerfMember

@@ -1,4 +1,4 @@
-/** The output of `plan` and `apply`. */
+/** Prints the output of `muster plan` and `muster apply`. */
 import { printable, printableLines } from '../../base/tools/index.ts'
 import type { ApplyReport, PlanReport } from '../../cluster/api/index.ts'
 import { formatOf, type OutputOptions, print, printJson, printMessage, usesColour } from './output.ts'
@@ -9,13 +9,13 @@ export interface PlanTextOptions extends OutputOptions {
   readonly diff?: boolean
 }
 
-/** Prints what would change, as text. */
+/** Prints a plan as text. With `--diff`, it also prints the changes to HAProxy's configuration file. */
 export async function printPlan(plan: PlanReport, { diff }: PlanTextOptions): Promise<void> {
   print(planText(plan))
   if (diff === true && plan.before !== plan.after) print(`\n${await diffText(plan)}`)
 }
 
-/** Prints what was changed. */
+/** Prints the changes that `muster apply` made. */
 export function printResult(result: ApplyReport, options: OutputOptions): void {
   const { plan, receipt } = result
   if (formatOf(options) === 'json') return printJson(result)
@@ -66,7 +66,7 @@ function planText(plan: PlanReport): string {
   return parts.join('\n\n')
 }
 
-/** True if the plan is for a host with a balancer. Only such a plan has an id. */
+/** Returns true if the plan is for a load balancer. Plans for other hosts have an empty ID. */
 export function hasBalancer({ id }: PlanReport): boolean {
   return id !== ''
 }
@@ -141,11 +141,14 @@ function indent(text: string): string {
   return text.replaceAll(/^/gm, '  ')
 }
 
-/** Formats the change of HAProxy's file like `diff -u`, with colours on a terminal. */
+/**
+ * Formats the changes to HAProxy's configuration file like `diff -u`, in color if the output is a
+ * terminal.
+ */
 async function diffText({ before, after }: PlanReport): Promise<string> {
   const { createTwoFilesPatch } = await import('diff')
   const patch = createTwoFilesPatch('haproxy.cfg', 'haproxy.cfg (planned)', before, after)
-  const text = printableLines(patch).replace(/^=+\n/, '').trimEnd() // `diff -u` prints no `===`
+  const text = printableLines(patch).replace(/^=+\n/, '').trimEnd() // `diff -u` doesn't print a `===` line
   if (!usesColour()) return text
   return text
     .replaceAll(/^\+.*$/gm, line => `\u001b[32m${line}\u001b[0m`)

@@ -1,4 +1,6 @@
-/** Returns the entries, sorted by the bytes of their keys, as Go sorts maps. */
+/**
+ * Returns the entries sorted by the bytes of their keys, which is the order in which Go prints maps.
+ */
 export function sortedEntries<T>(record: Readonly<Record<string, T>>): [string, T][] {
   return Object.entries(record).sort(([a], [b]) => Buffer.compare(Buffer.from(a), Buffer.from(b)))
 }

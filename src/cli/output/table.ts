@@ -1,11 +1,14 @@
 import { printable } from '../../base/tools/index.ts'
 
-/** A longer cell does not widen its column. Otherwise one long sentence would make each row wrap. */
+/**
+ * Cells longer than this don't widen their column, because a single long sentence would otherwise make
+ * every row wrap.
+ */
 const COLUMN_WIDTH_MAX = 60
 
 /**
- * Formats rows as columns with two spaces between them. The last cell of a row is not padded.
- * @param paint adds colour to a cell
+ * Formats rows as aligned columns, separated by two spaces. The last cell of a row isn't padded.
+ * @param paint adds color to a cell
  */
 export function formatTable(
   rows: readonly (readonly string[])[],

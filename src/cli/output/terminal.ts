@@ -1,4 +1,7 @@
-/** The output of a deploy: one line for each host and step. The whole output goes into a file. */
+/**
+ * Prints the output of a deploy, with one line for each host and step, and also saves the complete
+ * output in a log file.
+ */
 import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import {
@@ -19,12 +22,17 @@ import {
   type Wording,
 } from '../../deploy/index.ts'
 
-/** Without a terminal, a command that has said nothing for so long says what it does now. */
+/**
+ * When the output isn't a terminal, a command that has been silent for this long prints what it is
+ * currently doing.
+ */
 const HEARTBEAT_MS = 30_000
 
 export class Terminal implements Output, Disposable {
   readonly wording: Wording
-  /** The file with the whole output of the last deploy. Undefined if it cannot be written. */
+  /**
+   * The log file with the complete output of the latest deploy. Undefined if the file can't be written.
+   */
   logPath: string | undefined
   readonly #isVerbose: boolean
   readonly #width: number
@@ -33,7 +41,7 @@ export class Terminal implements Output, Disposable {
   readonly #startMs = performance.now()
   #progress = ''
 
-  /** It hides the application's secrets, also where a build prints them. */
+  /** The application's secrets are hidden in all output, including the output of a build. */
   constructor(application: ApplicationSpec, options: { readonly verbose?: boolean }) {
     const { name, secondFile = APPLICATION_FILE, hosts, secrets } = application
     this.wording = {
@@ -55,7 +63,10 @@ export class Terminal implements Output, Disposable {
     }
   }
 
-  /** Prints lines that stay. @param label the host that they are about */
+  /**
+   * Prints permanent lines, which unlike a progress line aren't overwritten later.
+   * @param label the host that the lines are about
+   */
   say(text: string, label?: string): void {
     const lines = this.#log(text, label)
     this.#showProgress('')
@@ -68,18 +79,24 @@ export class Terminal implements Output, Disposable {
     this.say(prefix + remarkText(remark, this.wording), 'host' in remark ? remark.host : undefined)
   }
 
-  /** Shows what happens now. On a terminal, the next line replaces it. Elsewhere, `--verbose` prints each. */
+  /**
+   * Shows the current activity. On a terminal, the next line overwrites this one. With `--verbose`,
+   * every progress line is printed permanently.
+   */
   progress(text: string, label?: string): void {
     if (this.#isVerbose) this.say(text, label)
     else this.#showProgress(this.#log(text, label))
   }
 
-  /** Erases the line of progress, so that other output doesn't continue it. */
+  /** Erases the progress line, so that other output isn't appended to it. */
   clearProgress(): void {
     this.#showProgress('')
   }
 
-  /** Prints a refusal that the operator is about to answer, so it is not an error. */
+  /**
+   * Prints a refusal without the `error:` prefix, because the operator is about to be asked how to
+   * resolve it.
+   */
   explain(remark: Remark): void {
     this.say(
       remarkText(remark, { ...this.wording, isAnswered: true }),
@@ -87,6 +104,7 @@ export class Terminal implements Output, Disposable {
     )
   }
 
+  /** Returns `text` without ANSI escape sequences, control characters or the application's secrets. */
   safe(text: string): string {
     // eslint-disable-next-line no-control-regex -- the colours of a build
     const plain = text.replace(/\x1b\[[\d;?]*[A-Za-z]|\r/g, '')

@@ -2,26 +2,32 @@ import { messageOf, type ProcessIdentity, signalProcess, sleep } from '../../bas
 import { get, programOf, type SandboxServer, workersOf } from '../../sandbox/index.ts'
 import { keepReloads, type World } from './world.ts'
 
-/** An act: something that happens to the sandbox under load. */
+/**
+ * One action of a scenario, such as killing a server, that is performed on the sandbox while it is
+ * under load.
+ */
 export interface Act {
   readonly name: string
-  /** The agent whose log is shown when the act fails. */
+  /** The name of the agent whose log is shown if the act fails. */
   readonly log: string
   readonly target: SandboxServer | 'balancer' | undefined
   /** Performs the act. Resolves when it has taken effect. */
   readonly perform: (signal: AbortSignal) => Promise<unknown>
 }
 
-/** Prepares an act. Undefined if no server can take it now. */
+/**
+ * Prepares an act, or returns undefined if the act isn't possible right now, for example because no
+ * server is available for it.
+ */
 type Draw = (world: World) => Act | undefined
 
-/** At any time, at least this many servers have no act. */
+/** The minimum number of servers that must be unaffected by any act at all times. */
 const SPARED = 2
 export const SERVERS_MAX = 6
 const POLL_MS = 20
 /**
- * Minimum time between two failures of a server. After three within a minute, the balancer would
- * hold it out.
+ * The minimum time between two failures of the same server. If a server failed three times within a
+ * minute, the load balancer would keep it out of rotation.
  */
 const FAILURES_MS_MIN = 65_000
 const FREEZE_MS_MIN = 1500
@@ -33,7 +39,7 @@ export const ACTS = {
     if (world.sandbox.servers.length >= SERVERS_MAX) return undefined
     const perform = async (signal: AbortSignal) => {
       const server = await world.sandbox.addServer()
-      world.busy.add(server) // no other act may end it before it is served
+      world.busy.add(server) // no other act may stop the server until it has served a request
       await untilServed(world, server, signal).finally(() => world.busy.delete(server))
     }
     return { name: 'join a server', log: 'balancer', target: undefined, perform }
@@ -145,7 +151,10 @@ export const ACTS = {
 
 export type ActKind = keyof typeof ACTS
 
-/** An act on an idle server, if enough others are left. */
+/**
+ * Creates an act that targets a randomly chosen idle server. Returns undefined if no idle server is
+ * suitable, or if too few idle servers would remain.
+ */
 function onServer(
   world: World,
   action: string,
@@ -167,8 +176,8 @@ function onServer(
 }
 
 /**
- * An act that makes an idle server fail. Servers that failed a moment ago are left out, because
- * the balancer would treat them as flapping.
+ * Creates an act that makes an idle server fail. Servers that failed recently aren't chosen, because
+ * the load balancer would treat them as flapping.
  */
 function onFallible(
   world: World,
@@ -201,7 +210,10 @@ async function untilServed(world: World, server: SandboxServer, signal: AbortSig
   await world.load.untilServed(server.name, signal)
 }
 
-/** Marks requests in flight during a kill or freeze as unknown, even if the kill fails. */
+/**
+ * Runs `kill`, and tells the load generator when the kill or freeze begins and ends, so that requests
+ * in flight count as unknown instead of lost. The end is reported even if `kill` throws.
+ */
 async function duringKill<T>(
   { load }: World,
   server: SandboxServer,
@@ -215,7 +227,10 @@ async function duringKill<T>(
   }
 }
 
-/** Starts the balancer's next agent, which must adopt the same HAProxy process. */
+/**
+ * Starts a new agent on the load balancer, and checks that the agent adopts the running HAProxy
+ * process.
+ */
 async function nextBalancerAgent(world: World, signal: AbortSignal): Promise<void> {
   const agent = world.sandbox.startBalancer()
   await until(world, signal, async () => {
@@ -229,7 +244,10 @@ async function nextBalancerAgent(world: World, signal: AbortSignal): Promise<voi
   })
 }
 
-/** Replaces a server's agent. Its web server must stay the same process. */
+/**
+ * Stops a server's agent by calling `end`, starts a new agent, and checks that the web server's process
+ * kept running.
+ */
 async function nextAgent(
   world: World,
   server: SandboxServer,
@@ -261,10 +279,13 @@ async function generationOf({ sandbox }: World): Promise<unknown> {
   return (await get(sandbox.site)).headers['x-generation']
 }
 
-/** A permanent failure: waiting longer does not help. */
+/** A failure that waiting longer won't fix. */
 class NotThisWay extends Error {}
 
-/** Waits until `isSo` returns true. An error counts as false, unless it is permanent. */
+/**
+ * Polls until `isSo` returns true. If `isSo` throws, polling continues, unless the error is a
+ * `NotThisWay`.
+ */
 async function until(world: World, signal: AbortSignal, isSo: () => Promise<boolean>): Promise<void> {
   let last = ''
   for (;;) {

@@ -1,6 +1,6 @@
 /**
- * `muster prove`: sends requests while something else runs, and reports the result of each
- * request.
+ * `muster prove` sends requests to a site while a command or scenario runs, and reports what happened
+ * to each request.
  */
 import { type CommandSpec, listOption, option, splitAtDashes } from '../options/command-spec.ts'
 import { EXIT } from '../output/exit.ts'
@@ -87,7 +87,10 @@ See docs/guides/proving.md`,
   },
 }
 
-/** @returns the exit code */
+/**
+ * Runs `muster prove` in the mode that the command line selected.
+ * @returns the exit code
+ */
 async function runProve(proof: ProveCommand): Promise<number> {
   if (proof.kind === 'tell') return await tellProver(proof.words)
   const interrupted = new AbortController()
@@ -103,7 +106,11 @@ async function runProve(proof: ProveCommand): Promise<number> {
   }
 }
 
-/** Tells `muster prove` what COMMAND does. Without a `muster prove`, COMMAND continues. */
+/**
+ * Sends a notification such as `mark NAME` from the user's script to the `muster prove` process that
+ * started the script. If the script wasn't started by `muster prove`, this prints a notice and
+ * succeeds, so that the script continues.
+ */
 async function tellProver(words: readonly string[]): Promise<number> {
   const path = process.env[SOCKET_VARIABLE]
   if (path === undefined || path === '') {

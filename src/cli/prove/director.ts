@@ -5,18 +5,21 @@ import type { ScenarioName } from './options.ts'
 import type { ActResult } from './report.ts'
 import type { World } from './world.ts'
 
-/** `change` changes the template if it is a file, and the configuration otherwise. */
+/**
+ * An entry in a scenario's script. `change` stands for changing the template if the scenario uses a
+ * template file, and for changing the configuration otherwise.
+ */
 type ScriptKind = ActKind | 'change'
 
 /** The script of a scenario. */
 export interface Script {
-  /** The acts, repeated in a new order each time. */
+  /** The acts to perform. The list is repeated as often as needed, and is shuffled for each round. */
   readonly kinds: readonly ScriptKind[]
   /** Seconds from the start of one act to the next. */
   readonly everySeconds: number
   /** The number of acts that may run at the same time. */
   readonly atATime: number
-  /** The template, unless the command line names another. */
+  /** The HAProxy template to use, unless `--template` selects a different one. */
   readonly template: 'slots' | 'file'
 }
 
@@ -71,17 +74,22 @@ export const SCRIPTS: Readonly<Record<ScenarioName, Script>> = {
 
 const CHANGE = { slots: 'configuration', file: 'template' } as const
 
-/** An act that takes longer counts as failed. A drain may take 30 s. */
+/**
+ * An act that takes longer than this counts as failed. The limit has to allow for a drain, which may
+ * take 30 s.
+ */
 const ACT_MS_MAX = 45_000
 const WAIT_MS = 50
-/** After this time without a possible act, a server joins or leaves instead. */
+/** If none of the remaining acts has been possible for this long, a server joins or leaves instead. */
 const STUCK_MS = 3000
-/** The share of the time that is left for the last acts to take effect. */
+/**
+ * The fraction of the scenario's duration that is reserved at the end for the last acts to take effect.
+ */
 const SETTLE_SHARE = 0.15
 
 /**
- * Performs the acts of the script at even intervals for `durationMs`, and waits until each has
- * taken effect. An act starts later if no server is free.
+ * Performs the script's acts at even intervals over `durationMs`, and waits until each act has taken
+ * effect. An act is postponed if no server is available for it.
  */
 export async function direct(
   world: World,
@@ -120,15 +128,16 @@ export async function direct(
     await Promise.all(running)
     await sleep(clock, Math.max(0, startedAtMs + durationMs - clock.nowMs()), signal)
   } catch (failure) {
-    await Promise.all(running) // the acts get the same signal
+    await Promise.all(running) // the running acts are aborted by the same signal
     if (!signal.aborted) throw failure
   }
   return results
 }
 
 /**
- * Takes the first possible act out of `kinds`, and waits while there is none. If waiting does
- * not help, because there are too few or too many servers, another act takes its place.
+ * Removes the first act that is currently possible from `kinds` and returns it, waiting if there is
+ * none. If waiting doesn't help because there are too few or too many servers, a server joins or leaves
+ * instead.
  */
 async function nextAct(
   world: World,
@@ -180,7 +189,10 @@ async function resultOf(
   }
 }
 
-/** Draws `count` kinds in a random order in which all are equally frequent. */
+/**
+ * Returns `count` act kinds in random order. Every entry of `kinds` is used once before any entry is
+ * repeated.
+ */
 function drawn(kinds: readonly ActKind[], count: number, { random }: World): ActKind[] {
   const bags = Math.ceil(count / kinds.length)
   return Array.from({ length: bags }, () => shuffle([...kinds], random))

@@ -22,7 +22,7 @@ test('what a command tells is done, and what makes no sense is answered with a r
 test('a line without an end is not kept', async () => {
   await using marks = await listenForMarks(new RequestLog('r'))
   const socket = connect(marks.path)
-  socket.on('error', () => {}) // the other side closes the connection before the line ends
+  socket.on('error', () => {}) // The server closes the connection while the line is still being sent.
   socket.write('x'.repeat(100_000))
   await new Promise(resolve => socket.once('close', resolve))
 })

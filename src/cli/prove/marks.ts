@@ -5,15 +5,21 @@ import { join } from 'node:path'
 import { messageOf } from '../../base/tools/index.ts'
 import type { Load } from '../../load/index.ts'
 
-/** Limit for a line from COMMAND. */
+/** The maximum length of a line that the user's command may send to the socket. */
 const LINE_BYTES_MAX = 512
 const RESPONSE_MS_MAX = 5000
-/** Unix socket paths have a limit of 108 bytes. */
+/**
+ * If the temporary directory's path is longer than this, /tmp is used instead, because Unix socket
+ * paths are limited to 108 bytes.
+ */
 const DIRECTORY_BYTES_MAX = 60
 
 type MarkedLoad = Pick<Load, 'beginAct' | 'killBegins' | 'killEnds'>
 
-/** Opens the socket on which COMMAND announces acts and kills. */
+/**
+ * Opens the Unix socket on which the user's command tells `muster prove` when an act starts, and when a
+ * kill begins and ends.
+ */
 export async function listenForMarks(
   load: MarkedLoad,
 ): Promise<AsyncDisposable & { readonly path: string }> {
@@ -49,7 +55,10 @@ function answerLines(socket: Socket, responseTo: (line: string) => string): void
   })
 }
 
-/** @returns `ok`, or why the line is refused */
+/**
+ * Applies one line that was received on the socket, such as `mark NAME`.
+ * @returns `ok`, or the reason why the line was rejected
+ */
 function applyLine(line: string, load: MarkedLoad): string {
   const [word = '', ...rest] = line.trim().split(/\s+/)
   const name = rest.join(' ')
@@ -65,7 +74,10 @@ function applyLine(line: string, load: MarkedLoad): string {
   }
 }
 
-/** Sends a line to `muster prove`. @throws if the line is refused, or there is no response */
+/**
+ * Sends a line to the socket of a running `muster prove`.
+ * @throws if the line is rejected, or if there is no response
+ */
 export function tellProver(path: string, words: readonly string[]): Promise<void> {
   return new Promise((resolve, reject) => {
     const socket = connect(path, () => socket.write(`${words.join(' ').replaceAll('\n', ' ')}\n`))

@@ -5,7 +5,7 @@ import { runMuster } from '../program.ts'
 import { command } from './command.ts'
 import { type ProveCommand, readProve } from './options.ts'
 
-/** Parses the words after `muster prove`, and runs nothing. */
+/** Parses the arguments of `muster prove` without running the command. */
 function parseProve(words: readonly string[]): ProveCommand {
   const muster = new Command()
     .exitOverride()

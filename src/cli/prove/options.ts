@@ -7,9 +7,9 @@ import { toInteger } from '../options/to-integer.ts'
 export const SCENARIOS = ['churn', 'reload', 'crash', 'agent', 'haproxy', 'drain'] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
 
-/** Options of all forms. */
+/** The options that `muster prove --url` and `muster prove SCENARIO` have in common. */
 interface LoadOptions {
-  /** Requests per second of each kind. */
+  /** The number of requests per second for each kind of request. */
   readonly rate: number
   readonly kinds: readonly Kind[]
   readonly timeoutMs: number
@@ -17,40 +17,49 @@ interface LoadOptions {
   readonly output: Format
 }
 
-/** Options of `muster prove --url URL`, which sends requests to a site of the user. */
+/** The options of `muster prove --url URL`, which sends requests to the user's own site. */
 export interface RunOptions extends LoadOptions {
   readonly url: string
   readonly socketPath: string
   readonly serverHeader: string
   readonly echo: boolean
   readonly insecure: boolean
-  /** Files and URLs. */
+  /** The files and URLs that list which requests the servers executed. */
   readonly ledgers: readonly string[]
-  /** How long to send requests after COMMAND. */
+  /** How long to keep sending requests after the user's command exits. */
   readonly tailMs: number
-  /** Undefined: only send requests for `durationMs`. */
+  /**
+   * The command to run while requests are sent. If it is undefined, requests are simply sent for
+   * `durationMs`.
+   */
   readonly command: readonly string[] | undefined
   readonly durationMs: number
 }
 
-/** Options of `muster prove SCENARIO`, which starts a sandbox of its own. */
+/** The options of `muster prove SCENARIO`, which starts its own sandbox. */
 export interface ScenarioOptions extends LoadOptions {
   readonly scenario: ScenarioName
   readonly durationMs: number
-  /** HAProxy's template: a built-in one, or a file. Undefined: the template of the scenario. */
+  /**
+   * Whether HAProxy uses the built-in template (`slots`) or a template file. If undefined, the
+   * scenario's default is used.
+   */
   readonly template: 'slots' | 'file' | undefined
-  /** Undefined: a random seed. */
+  /** The random seed. If undefined, a new seed is chosen. */
   readonly seed: number | undefined
 }
 
-/** The checked command line of `muster prove`, in one of its forms. */
+/** The parsed command line of `muster prove`, which has one variant for each of the command's modes. */
 export type ProveCommand =
-  /** A message from COMMAND to the `muster prove` that runs it. */
+  /** A notification from the user's command to the `muster prove` process that started it. */
   | { readonly kind: 'tell'; readonly words: readonly string[] }
   | ({ readonly kind: 'run' } & RunOptions)
   | ({ readonly kind: 'scenario' } & ScenarioOptions)
 
-/** The words that COMMAND can send, which are also arguments of `muster prove`. */
+/**
+ * The notifications that the user's command can send to `muster prove`, for example by running
+ * `muster prove mark NAME`.
+ */
 export const WORDS = ['mark', 'kill-begins', 'kill-ends'] as const
 export const SOCKET_VARIABLE = 'PROVE_SOCKET'
 export const RATE_MAX = 5000
@@ -69,7 +78,7 @@ type TextOption =
   | 'seed'
   | 'template'
 
-/** The options as they were typed. */
+/** The options as the user typed them, before validation. */
 export interface TypedOptions extends OutputOptions, Partial<Record<TextOption, string>> {
   readonly ledger?: readonly string[]
   readonly echo?: boolean
@@ -77,9 +86,9 @@ export interface TypedOptions extends OutputOptions, Partial<Record<TextOption, 
 }
 
 /**
- * Checks the command line, and adds the defaults of its form.
- * @param command the words after `--`; undefined without `--`
- * @throws UsageError
+ * Validates the command line of `muster prove`, and fills in the defaults for the selected mode.
+ * @param command the arguments after `--`, or undefined if there is no `--`
+ * @throws UsageError if an argument or option is invalid
  */
 export function readProve(
   typed: TypedOptions,
@@ -161,7 +170,10 @@ function refuseOwnSite(
   )
 }
 
-/** @param given values by flag. All must be undefined */
+/**
+ * Throws a `UsageError` if any of the options is set.
+ * @param given the options' values, by flag name
+ */
 function refuse(given: Readonly<Record<string, unknown>>, why: string): void {
   const flag = Object.keys(given).find(name => given[name] !== undefined)
   if (flag !== undefined) throw new UsageError(`--${flag} ${why}${SEE}`)

@@ -14,7 +14,8 @@ import { formatTable } from '../output/table.ts'
 export interface ActResult {
   readonly name: string
   /**
-   * Milliseconds until the act had taken effect. Undefined if it did not; `problem` says why.
+   * How many milliseconds the act needed to take effect. Undefined if it never did, in which case
+   * `problem` says why.
    */
   readonly followedMs: number | undefined
   readonly problem?: string | undefined
@@ -24,13 +25,13 @@ export interface ActResult {
 export interface Findings {
   readonly stats: LoadStats
   readonly ownLag: ProcessLag
-  /** The reasons why the run has failed, as sentences. Empty if it has passed. */
+  /** The reasons why the run failed, as sentences. Empty if the run passed. */
   readonly objections: readonly string[]
   readonly notes: readonly string[]
   readonly acts?: readonly ActResult[]
-  /** The run was ended early, and these are the results so far. */
+  /** True if the run was interrupted, in which case the results are partial. */
   readonly interrupted: boolean
-  /** Further fields for `-o json`. */
+  /** Additional fields for the output of `-o json`. */
   readonly more?: object
 }
 
@@ -47,8 +48,8 @@ const HEAD = [
   'SLOWEST MS',
 ]
 /**
- * With more acts, each act has one row for all kinds of requests. The total always has a row for
- * each kind.
+ * Up to this many acts, the table has a row for each act and kind of request. With more acts, it has a
+ * single row per act. The totals are always listed by kind.
  */
 const ACTS_BY_KIND_MAX = 12
 const LISTED_MAX = 200
@@ -56,8 +57,8 @@ const FRAME_MS = 500
 const LINE_EVERY_MS = 5000
 
 /**
- * Shows the counts on standard error: on a terminal in one line that changes, elsewhere in a new
- * line now and then.
+ * Shows the request counts on standard error while the test runs. On a terminal, a single line is
+ * updated in place. Otherwise, a new line is printed every `LINE_EVERY_MS`.
  */
 export function showProgress(load: Load, clock: Clock): Disposable {
   const onTerminal = process.stderr.isTTY === true
@@ -94,7 +95,8 @@ export function present(findings: Findings, format: Format): void {
   if (stats.failures.length > LISTED_MAX)
     printMessage(`… and ${stats.failures.length - LISTED_MAX} more; -o json lists them`)
   for (const note of notes) printMessage(`note: ${printable(note)}`)
-  // Unsent requests are one objection. If it is the only one, the site has done nothing wrong.
+  // Unsent requests produce one objection. If there is no other objection, the site isn't at fault, so
+  // the run is inconclusive rather than failed.
   const verdict = stats.unsent > 0 && objections.length === 1 ? 'not proved' : 'failed'
   for (const objection of objections) printMessage(`${verdict}: ${printable(objection)}`)
   if (objections.length > 0) return
@@ -107,7 +109,7 @@ export function present(findings: Findings, format: Format): void {
   )
 }
 
-/** Says which request failed, when it was sent, and with what error. */
+/** Describes a failed request: which request it was, when it was sent, and what went wrong. */
 export function describeFailure(failure: LoadStats['failures'][number]): string {
   const { id, kind, act, what, countedAs, how, tookMs, sentAtMs, server } = failure
   const where = [how, server].filter(Boolean).join(', ')
@@ -116,13 +118,16 @@ export function describeFailure(failure: LoadStats['failures'][number]): string 
   )
 }
 
-/** The time of day in UTC, as in the logs. */
+/** Formats a reading of the monotonic clock as the time of day in UTC, as in the logs. */
 function timeOfDay(atMs: number): string {
   const wallMs = systemClock.wallMs() - (systemClock.nowMs() - atMs)
   return new Date(wallMs).toISOString().slice(11, 23)
 }
 
-/** A table of all acts in order, then the total of each kind of request, and of all. */
+/**
+ * Formats the results as a table that lists the acts in order, followed by the total for each kind of
+ * request and the overall total.
+ */
 export function resultTable(stats: LoadStats, acts?: readonly ActResult[]): string {
   const windows = stats.acts.filter(
     window => window.sent > 0 || acts?.some(act => act.name === window.name),

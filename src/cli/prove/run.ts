@@ -21,14 +21,16 @@ import { listenForMarks } from './marks.ts'
 import { type RunOptions, SOCKET_VARIABLE } from './options.ts'
 import { type Findings, present, showProgress } from './report.ts'
 
-/** How long requests are sent before COMMAND starts, for comparison. */
+/**
+ * How long requests are sent before the user's command starts, to provide a baseline for comparison.
+ */
 const LEAD_MS = 1000
-/** Without a good response in this time, the run fails. */
+/** The run fails if the site doesn't return a good response within this time. */
 const FIRST_RESPONSE_MS_MAX = 5000
 const INTERRUPTED = 130
-/** Longer commands are shortened in the table. */
+/** In the results table, the user's command is truncated to this many characters. */
 const ACT_LENGTH_MAX = 40
-/** How long an interrupted command may take to end. */
+/** How long the user's command has to exit after SIGTERM before it is sent SIGKILL. */
 const END_MS_MAX = 5000
 const clock = systemClock
 
@@ -38,7 +40,8 @@ interface CommandEnd {
 }
 
 /**
- * Sends requests to a site while COMMAND runs, and prints the results. @returns the exit code
+ * Sends requests to a site while the user's command runs, and prints the results.
+ * @returns the exit code
  */
 export async function runProof(options: RunOptions, signal: AbortSignal): Promise<number> {
   await using scope = new Scope()
@@ -88,19 +91,22 @@ async function untilAnswered(
   }
 }
 
-/** The error for a site that gives no good response. */
+/** Returns the error message for a site that never returned a good response. */
 export function silenceText(url: string, why: string, command: RunOptions['command']): string {
   return `${url} did not return a good response (${why}); ${command === undefined ? 'nothing was proved' : 'COMMAND was not started'}`
 }
 
-/** Runs COMMAND, or waits for the duration. Resolves also when interrupted. */
+/**
+ * Runs the user's command, or waits for `durationMs` if there is no command. An interruption makes this
+ * resolve early rather than reject.
+ */
 async function perform(
   load: Load,
   socket: string,
   options: RunOptions,
   signal: AbortSignal,
 ): Promise<CommandEnd | undefined> {
-  const pause = (ms: number) => sleep(clock, ms, signal).catch(() => {}) // aborted
+  const pause = (ms: number) => sleep(clock, ms, signal).catch(() => {}) // an abort just ends the pause
   const { command } = options
   if (command === undefined) {
     load.beginAct('load')
@@ -118,10 +124,10 @@ async function perform(
 }
 
 /**
- * Runs COMMAND to its end. After an abort, sends SIGTERM and later SIGKILL to it and all its
- * child processes. If COMMAND uses the terminal, only COMMAND gets these signals, because the
- * terminal signals the children itself.
- * @throws if COMMAND cannot be started
+ * Runs the user's command and waits for it to exit. If `signal` aborts, the command and all its child
+ * processes are sent SIGTERM, and later SIGKILL. If the command is attached to the terminal, only the
+ * command itself is sent these signals, because the terminal already signals its children.
+ * @throws if the command can't be started
  */
 function runCommand(
   command: readonly string[],
@@ -154,11 +160,14 @@ function runCommand(
   }).finally(() => {
     signal.removeEventListener('abort', onAbort)
     killer?.cancel()
-    if (signal.aborted) end('SIGKILL') // processes that COMMAND has left behind
+    if (signal.aborted) end('SIGKILL') // kill any processes that the command left behind
   })
 }
 
-/** Waits for the requests in flight. Another signal aborts them. */
+/**
+ * Stops sending requests, and waits for those in flight. If SIGINT or SIGTERM arrives during the wait,
+ * the remaining requests are aborted.
+ */
 async function stopped(load: Load): Promise<void> {
   const hurry = new AbortController()
   const onSignal = () => hurry.abort()

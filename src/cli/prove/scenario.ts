@@ -10,14 +10,17 @@ import { flawsOf, newWorld, reloadsOf, type World } from './world.ts'
 
 const SERVERS = 4
 const LEAD_MS = 1000
-/** Old workers end with their last WebSocket. */
+/**
+ * How long to wait for old HAProxy workers to exit. An old worker keeps running until its last
+ * WebSocket connection closes.
+ */
 const WORKERS_MS_MAX = 20_000
 const INTERRUPTED = 130
 const clock = systemClock
 
 /**
- * Starts a sandbox, performs the scenario's acts on it under load, and prints the table. @returns
- * the exit code
+ * Starts a sandbox, performs the scenario's acts on it under load, and prints the results.
+ * @returns the exit code
  */
 export async function runScenario(options: ScenarioOptions, signal: AbortSignal): Promise<number> {
   await using scope = new Scope()
@@ -50,7 +53,7 @@ export async function runScenario(options: ScenarioOptions, signal: AbortSignal)
   )
   printMessage(shell`to repeat the same actions: --seed ${seed}`)
   const progress = scope.use(showProgress(load, clock))
-  await sleep(clock, LEAD_MS, signal).catch(() => {}) // aborted
+  await sleep(clock, LEAD_MS, signal).catch(() => {}) // an abort just ends the pause
   const acts = await direct(
     world,
     script,

@@ -2,38 +2,51 @@ import type { Clock, ProcessIdentity, Random } from '../../base/tools/index.ts'
 import type { Load } from '../../load/index.ts'
 import { type Sandbox, type SandboxServer, workersOf } from '../../sandbox/index.ts'
 
-/** A sandbox under load, and the state of the acts on it. */
+/**
+ * The state of a running scenario: the sandbox, the load that is sent to it, and the acts in progress.
+ */
 export interface World {
   readonly sandbox: Sandbox
   readonly load: Load
   readonly clock: Clock
   readonly random: Random
   /**
-   * Servers with an act in progress. The next act on the same server, or on the balancer, waits.
+   * The servers, and possibly the load balancer, on which an act is in progress. No other act may
+   * target them until that act is done.
    */
   readonly busy: Set<SandboxServer | 'balancer'>
   /** The time of each server's last crash or freeze, by name. */
   readonly fellAtMs: Map<string, number>
-  /** HAProxy's master at the start. It must be the same at the end. */
+  /**
+   * HAProxy's master process at the start of the scenario. The same process must still be running at
+   * the end.
+   */
   readonly haproxy: ProcessIdentity
   readonly counts: Counts
 }
 
-/** The counts that explain HAProxy's reloads. */
+/** Counters for checking that HAProxy wasn't reloaded more often than the scenario requires. */
 export interface Counts {
-  /** The number of the active template or configuration. */
+  /**
+   * A number that increases with each change to the template or configuration, so that an act can
+   * recognize its own change.
+   */
   generation: number
-  /** Changes of the template, or of settings that it contains. */
+  /** How often the template, or a setting that the template uses, was changed. */
   templateChanges: number
-  /** Reloads by the balancer's earlier agents, without those before the first act. */
+  /**
+   * The number of HAProxy reloads by the load balancer's previous agents, minus the reloads that
+   * happened before the first act.
+   */
   reloadsBefore: number
 }
 
-/** Reads the first state of a scenario from its running sandbox. */
+/** Creates a scenario's initial state from its running sandbox. */
 export async function newWorld(
   parts: Pick<World, 'sandbox' | 'load' | 'clock' | 'random'>,
 ): Promise<World> {
-  const reloadsBefore = -(await reloadsNow(parts.sandbox)) // reloads for the first members do not count
+  // Don't count the reloads caused by the initial members.
+  const reloadsBefore = -(await reloadsNow(parts.sandbox))
   const counts = { generation: 0, templateChanges: 0, reloadsBefore }
   return {
     ...parts,
@@ -44,12 +57,15 @@ export async function newWorld(
   }
 }
 
-/** Adds the agent's reloads to the count before the agent ends. */
+/**
+ * Adds the current agent's HAProxy reloads to the scenario's total. Call this before stopping the load
+ * balancer's agent, because the next agent counts from zero.
+ */
 export async function keepReloads(world: World): Promise<void> {
   world.counts.reloadsBefore += await reloadsNow(world.sandbox)
 }
 
-/** Counts HAProxy's reloads since the scenario began, also those of earlier agents. */
+/** Counts the HAProxy reloads since the scenario began, including those by previous agents. */
 export async function reloadsOf(world: World): Promise<number> {
   return world.counts.reloadsBefore + (await reloadsNow(world.sandbox))
 }
@@ -59,7 +75,8 @@ async function reloadsNow(sandbox: Sandbox): Promise<number> {
 }
 
 /**
- * Lists the problems at the end: another HAProxy master, old workers, or unexplained reloads.
+ * Lists the HAProxy problems that remain at the end of a scenario: a replaced master process, leftover
+ * workers, or more reloads than expected.
  */
 export async function flawsOf(world: World): Promise<string[]> {
   const flaws: string[] = []
@@ -78,8 +95,9 @@ export async function flawsOf(world: World): Promise<string[]> {
 }
 
 /**
- * Counts the changes that have met a reload by somebody else. The stopping worker refuses their commands, so
- * the agent applies them by a reload of its own.
+ * Counts the changes that coincided with an HAProxy reload that the agent didn't start. The stopping
+ * worker rejects the agent's runtime commands in that case, so the agent applies the change with an
+ * extra reload.
  */
 function collisionsOf({ sandbox }: World): number {
   const log = sandbox.lastLinesOf('balancer', 10_000)
