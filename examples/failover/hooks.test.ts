@@ -1,4 +1,7 @@
-/** The example hooks: RFC 2136 against BIND, and the others against stand-ins that follow the providers' API references. */
+/**
+ * Tests the example failover hooks. The RFC 2136 hook runs against BIND, and the others run against
+ * fake servers that follow the providers' API references.
+ */
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -22,7 +25,11 @@ function hookOf(file: string, env: Record<string, string>, domains: string[], ip
     )
 }
 
-/** The token `write` may do all, and `read` only GET. @returns the URL, and the requests so far */
+/**
+ * Starts a fake provider API. The token `write` may use any method, and the token `read` may only use
+ * GET.
+ * @returns the API's URL, and the list of requests that it has received so far
+ */
 async function standIn(refusal: object, answer: (request: string, body: never) => unknown) {
   const requests: string[] = []
   const respond = async (request: IncomingMessage, response: ServerResponse) => {

@@ -1,4 +1,4 @@
-/** A deployed application in the report, in `muster status`, and on the page. */
+/** Tests how a deployed application appears in the report, in `muster status` and on the dashboard. */
 import { writeFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { axeFindings, openPage, startBrowser } from '../harness/browser.ts'
@@ -12,7 +12,7 @@ test('a good and a failed deploy show in the report, in muster status and on the
   tags: 'slow',
 }, async () => {
   await using fleet = await DeployTier.open([1, 2], { dashboard: { listen: '0.0.0.0:7375' } })
-  // No service runs on the balancer.
+  // Run the services only on the second host, so that none runs on the load balancer.
   const hosts = [fleet.destination(2)]
   fleet.configure('shop', [1, 2], {
     web: {
@@ -93,7 +93,7 @@ test('a good and a failed deploy show in the report, in muster status and on the
   ]
   expect(JSON.stringify(all)).not.toContain(SECRET)
 
-  // Without a balancer, the user still gets the status of a host.
+  // Without a load balancer, the command fails and explains why it can only show this host's status.
   await fleet.tier.signal('host-1', 'KILL')
   await expect(fleet.tier.ask(fleet.agent(2), 'status', 'shop')).rejects.toThrow(
     /cannot get the status of shop/,

@@ -1,6 +1,6 @@
 /**
- * The dashboard in Chromium, beside a real cluster under load.
- * With `PICTURES=DIR`, it saves a picture of each view that it checks.
+ * Tests the dashboard in Chromium, against a real cluster under load. Set `PICTURES=DIR` to save a
+ * screenshot of each view that is checked.
  */
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
@@ -32,7 +32,10 @@ interface Shown {
   readonly isRed: boolean
 }
 
-/** Notes each summary of the page, also one that stays only for a moment. */
+/**
+ * Records every summary that the dashboard shows, even if only for a moment. Returns a function that
+ * reads the summaries recorded so far.
+ */
 async function follow(page: Page): Promise<() => Promise<Shown[]>> {
   await page.evaluate(`{
     window.shown = []
@@ -54,7 +57,7 @@ const untilSummary = (page: Page, words: RegExp) =>
     text => words.test(text),
   )
 
-/** Runs axe-core on the page as it is: light, dark, and on a phone. */
+/** Runs axe-core on the current page in light mode, in dark mode and at the size of a phone. */
 async function checkViews(page: Page, name: string): Promise<void> {
   const views = { light: [WIDE, 'light'], dark: [WIDE, 'dark'], phone: [PHONE, 'light'] } as const
   for (const [view, [{ viewport }, colorScheme]] of Object.entries(views)) {

@@ -1,4 +1,7 @@
-/** Tests the dashboard's requests to other hosts: their metrics, a restart, the stop of a deploy. */
+/**
+ * Tests the requests that the dashboard makes to other hosts: reading their metrics, restarting a
+ * service and stopping a deploy.
+ */
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, realpathSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-/** The files of examples/prometheus in a real Prometheus, beside a cluster under load. */
+/** Runs a real Prometheus with the files in `examples/prometheus`, against a cluster under load. */
 import { execFileSync } from 'node:child_process'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,7 +15,7 @@ import { REPORTS } from './support/reports.ts'
 const EXAMPLES = join(import.meta.dirname, '../../examples/prometheus')
 const example = (name: string) => readFileSync(join(EXAMPLES, name), 'utf8')
 
-/** A balancer whose certificate ends in two days. */
+/** Starts a load balancer whose certificate expires in two days. */
 function balancerOf(tier: Tier) {
   const pem = join(tier.directory, 'site.pem')
   const request = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=site'
@@ -86,7 +86,8 @@ test('Prometheus has data for each panel, and each alert follows its fault', {
     secret: string
   }
   const { query, untilData } = await startPrometheus(tier, secret)
-  const alerts = new Set(['MusterAddressNotOneActive', 'MusterLogsBehind', 'MusterLogsLost']) // the next tests have them
+  // Covered by the tests below.
+  const alerts = new Set(['MusterAddressNotOneActive', 'MusterLogsBehind', 'MusterLogsLost'])
   const untilAlert = (name: string, state = 'pending|firing') => {
     alerts.add(name)
     return untilData(`ALERTS{alertname="${name}", alertstate=~"${state}"}`)
@@ -102,7 +103,7 @@ test('Prometheus has data for each panel, and each alert follows its fault', {
   expect(await query('ALERTS{alertname="MusterOutage"}')).toEqual([])
 
   const pid = (await web.status()).services[0]?.pid as number
-  await tier.signal('web-2', 'KILL') // so that nothing starts the service again
+  await tier.signal('web-2', 'KILL') // kill the agent first, so that it can't restart the service
   await tier.signal(pid, 'KILL')
   await untilAlert('MusterOutage', 'firing')
   expect(await query('muster_pool_servers{state="ready"}')).toEqual([0])
@@ -120,7 +121,10 @@ test('Prometheus has data for each panel, and each alert follows its fault', {
 test('an alert fires unless exactly one balancer holds a shared address', {
   tags: 'slow',
 }, async () => {
-  /** The series of a balancer that sees these active balancers. */
+  /**
+   * Returns the time series that the load balancer `node` exports if it considers the load balancers in
+   * `active` to be active.
+   */
   const seriesOf = (node: string, active: string[]) => {
     const sharedAddresses = [{ ip: '10.0.0.50', active, moves: 0, balancers: [], notes: [] }]
     const report = { ...REPORTS.first, node, sharedAddresses }

@@ -1,4 +1,4 @@
-/** The built page in Chromium, with hand-written reports. */
+/** Tests the built dashboard in Chromium, using hand-written reports. */
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import {
   axeFindings,
@@ -42,7 +42,10 @@ const focusOn = (page: Page) =>
   )
 const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true })
 
-/** The findings of axe-core, whether the page is wider than its window, and the numbers that are cut off. */
+/**
+ * Lists the page's display problems: axe-core's findings, numbers that are cut off, and horizontal
+ * scrolling.
+ */
 async function flawsOf(page: Page): Promise<string[]> {
   const isTooWide = await page.evaluate('document.documentElement.scrollWidth > innerWidth')
   const cut = await page.evaluate<string[]>(`[...document.querySelectorAll('.entries .n')]
@@ -50,7 +53,10 @@ async function flawsOf(page: Page): Promise<string[]> {
   return [...(await axeFindings(page)), ...cut, ...(isTooWide ? ['it scrolls sideways'] : [])]
 }
 
-/** The widest and the narrowest view, with both colour schemes. One state is enough for the others. */
+/**
+ * The widest and the narrowest view, one in each color scheme. Every state is checked in these two
+ * views, while the other views are only checked with the state `faults`.
+ */
 const EXTREMES = { light: VIEWS.light, 'small dark phone': VIEWS['small dark phone'] }
 
 for (const [state, report] of Object.entries(REPORTS))
@@ -89,7 +95,7 @@ test('the page shows a second fault, foreign texts as short plain text, and 200 
 
   await page.getByRole('link', { name: 'Hosts' }).click()
   await page.getByRole('row', { name: 'web-1 10.0.0.2 server 1.1.0 1 of 1' }).waitFor()
-  expect(await page.locator('.routes').innerText()).toContain('3 days left') // by the agent's clock
+  expect(await page.locator('.routes').innerText()).toContain('3 days left') // according to the agent's clock
   expect(await page.locator('.sinks .job > *').allInnerTexts()).toEqual([
     'otlp on web-2',
     '2 m behind (1 MiB)',
@@ -219,7 +225,7 @@ test('the counts of failed requests agree, and a failing server stays marked whi
   expect(table).toBe(chart)
   expect(table).toBeGreaterThanOrEqual(headline)
 
-  // A second with failures is followed by one without any request.
+  // Send one second with a failed request, followed by one second without any requests.
   agent.sendServers({ requests: 1, failed: 1, waiting: 0 })
   agent.sendServers({ requests: 0, failed: 0, waiting: 0 })
   agent.isFrozen = true
@@ -274,7 +280,7 @@ test('an operator finds a server, and drains it against a guard, with the keyboa
   await page.keyboard.type('\nnew disk\n')
   await page.getByText('pool web would have too few servers.').waitFor()
   expect(await flawsOf(page)).toEqual([])
-  await page.keyboard.type('\na/b\n') // the first Enter has no reason
+  await page.keyboard.type('\na/b\n') // the first Enter is ignored because no reason was typed
   await eventually(
     () => focusOn(page),
     name => name === 'Drain…',
@@ -328,7 +334,7 @@ test('no calm summary stays while the agent is frozen or restarts', { tags: 'slo
   expect(await flawsOf(page)).toEqual([])
 
   agent.isFrozen = false
-  await untilSummary(page, CALM) // it may have given up the silent stream
+  await untilSummary(page, CALM) // the dashboard may have had to reconnect after the stream went silent
   agent.send({ event: 'bye', data: { why: 'handover' } })
   agent.isFrozen = true
   agent.cut()

@@ -1,4 +1,7 @@
-/** A short form of `npm run fuzz`: `npm run test:system` reads its corpora, and `npm run test:slow` also changes them. */
+/**
+ * A short version of `npm run fuzz`. `npm run test:system` runs the inputs in the corpora as they are,
+ * and `npm run test:slow` also mutates them.
+ */
 // @module-tag system
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
@@ -25,7 +28,8 @@ test.for(targets)(
   async target => {
     const report = await fuzz(target, crew, { cases: target.casesInTest, seed: 9041 })
     expect(report.accepted + report.refused).toBe(target.casesInTest)
-    expect(report.accepted).toBeGreaterThan(target.casesInTest / 1000) // what is left alone reaches the inner layers
+    // Some inputs must stay valid enough to reach the inner layers.
+    expect(report.accepted).toBeGreaterThan(target.casesInTest / 1000)
     expect(report.refused).toBeGreaterThan(target.casesInTest / 1000)
   },
 )

@@ -1,4 +1,7 @@
-/** Complaints of Serf's users, each shown by a real Serf agent beside ours. */
+/**
+ * Tests problems that Serf's users have reported. Each test runs a real Serf agent next to Muster to
+ * show the difference.
+ */
 // @module-tag slow
 import { randomBytes } from 'node:crypto'
 import { chmodSync, existsSync, writeFileSync } from 'node:fs'
@@ -14,7 +17,7 @@ import { BROKEN_MS, eventually } from '../harness/wait.ts'
 
 const deps = { clock: systemClock, random: seededRandom(5), log: silentLog }
 
-/** A handler that notes each event of a member. */
+/** Writes an event handler script that logs each member event, and returns its path. */
 function noting(cluster: Tier): string {
   const path = join(cluster.directory, 'note.sh')
   const text = `#!/bin/bash\nwhile read -a values; do echo "$SERF_EVENT \${values[0]}" >> "$0.$SERF_SELF_NAME"; done\n`
@@ -23,10 +26,13 @@ function noting(cluster: Tier): string {
   return path
 }
 
-/** Muster holds a member back after about five flaps, or a few more on a slow machine. */
+/**
+ * An upper bound for the test. Muster holds a member back after about five flaps, or a few more on a
+ * slow machine.
+ */
 const FLAPS_MAX = 15
 
-// This test takes the longest, so it begins first.
+// This test takes the longest, so it starts first.
 test.concurrent('events of a flapping member are held back, which Serf does not do, and members -detailed counts them (serf#269)', async () => {
   await using cluster = Tier.ofAgents('-profile=local')
   const handler = noting(cluster)
@@ -38,7 +44,7 @@ test.concurrent('events of a flapping member are held back, which Serf does not 
     eventually(
       () => members(agent),
       rows => rows.some(row => row.name === 'flaps' && row.status === status),
-      100, // the hold ends after some seconds
+      100, // poll often, because the member is held back for only a few seconds
     )
   await Promise.all([until(real, 'alive'), until(ours, 'alive')])
   const heardBy = (name: string, event: string) =>
@@ -49,17 +55,18 @@ test.concurrent('events of a flapping member are held back, which Serf does not 
       found => found === times,
     )
   await heard('member-join', 1)
-  // Ends when `ours` has missed two joins. One is not enough: the first hold lasts only 5 s, and a slow machine may need
-  // as long to find the next failure.
+  // Loop until `ours` has held back two joins. One isn't enough, because the first hold lasts only 5 s,
+  // and a slow machine may take that long to detect the next failure.
   let flaps = 0
   while (heardBy('ours', 'member-join') >= flaps) {
     expect(++flaps).toBeLessThan(FLAPS_MAX)
     flapper.process.child.kill('SIGSTOP')
     await Promise.all([heard('member-failed', flaps), until(ours, 'failed')])
     flapper.process.child.kill('SIGCONT')
-    await heard('member-join', flaps + 1) // in Serf each time, and so it would be for ever
+    await heard('member-join', flaps + 1) // Serf reports every join, however often the member flaps
   }
-  expect((await members(ours)).find(row => row.name === 'flaps')?.status).toBe('failed') // it answers again, and has to stay
+  // The member responds again, but must first stay up for a while.
+  expect((await members(ours)).find(row => row.name === 'flaps')?.status).toBe('failed')
   const detailed = new TestProcess([
     process.execPath,
     MUSTER,
@@ -70,7 +77,7 @@ test.concurrent('events of a flapping member are held back, which Serf does not 
   ])
   expect(await detailed.exited).toBe(0)
   expect(detailed.output).toMatch(/Flaps: \d+, held back/)
-  await until(ours, 'alive') // it has stayed
+  await until(ours, 'alive') // the member has stayed up long enough
 })
 
 test.concurrent('an event handler is told of a member that left and came back within a second (serf#393, serf#465)', async () => {
@@ -100,7 +107,8 @@ test.concurrent('an event handler is told of a member that left and came back wi
       lines => lines.join() === 'member-join blinks',
     )
   await first.leave({ directTo: ['ours'] })
-  // On a busy machine, the next join could arrive first. The leave would then be out of date.
+  // Wait for the leave, because on a busy machine the next join could arrive first and make the leave
+  // obsolete.
   await eventually(
     () => members(ours),
     rows => rows.some(row => row.name === 'blinks' && row.status === 'left'),
@@ -123,7 +131,8 @@ test.concurrent('a slow event handler delays no other handler, as it does in Ser
   await using cluster = Tier.ofAgents('-profile=local')
   const released = join(cluster.directory, 'released')
   const note = (word: string) => `echo ${word} >> ${cluster.directory}/$SERF_SELF_NAME`
-  const waits = `i=0; while [ ! -e ${released} ] && [ $i -lt 300 ]; do sleep 0.1; i=$((i+1)); done` // 30 s, were it forgotten
+  // Gives up after 30 s if it is never released.
+  const waits = `i=0; while [ ! -e ${released} ] && [ $i -lt 300 ]; do sleep 0.1; i=$((i+1)); done`
   const slow = `${note('began')}; ${waits}; ${note('ended')}`
   const flags = [`-event-handler=user:slow=${slow}`, `-event-handler=user:quick=${note('quick')}`]
   const agents = {
@@ -146,7 +155,7 @@ test.concurrent('a slow event handler delays no other handler, as it does in Ser
     () => heardBy('ours'),
     lines => lines.join() === 'began,quick',
   )
-  await new Promise(done => setTimeout(done, 2_000)) // time enough for Serf, too
+  await new Promise(done => setTimeout(done, 2_000)) // gives Serf enough time to run the quick handler too
   expect(heardBy('real')).toEqual(['began'])
   writeFileSync(released, '')
   for (const [name, lines] of [
@@ -160,10 +169,13 @@ test.concurrent('a slow event handler delays no other handler, as it does in Ser
 })
 
 test.concurrent('a single newcomer with the same name does not shut down the older node', async () => {
-  await using theirs = Tier.ofAgents() // in the quick profile, `-join` waits only a second
+  // Default profile, because `-join` waits only a second in the `local` profile.
+  await using theirs = Tier.ofAgents()
   const older = await theirs.start('serf', 'twin', 1)
-  const newcomer = theirs.launch('serf', 'twin', 2, ['-join', older.address]) // as it stands: this one shall end
-  expect(await Promise.all([older.process.exited, newcomer.process.exited])).toEqual([0, 0]) // Serf: both are gone
+  // Don't wait for it to start, because it is expected to exit.
+  const newcomer = theirs.launch('serf', 'twin', 2, ['-join', older.address])
+  // With Serf, both agents exit.
+  expect(await Promise.all([older.process.exited, newcomer.process.exited])).toEqual([0, 0])
 
   await using ours = Tier.ofAgents()
   const first = await ours.start('muster', 'twin', 1)
@@ -175,7 +187,7 @@ test.concurrent('a single newcomer with the same name does not shut down the old
     `-rpc-addr=${ours.ip(2)}:7373`,
     `-join=${first.address}`,
   ])
-  expect(await second.exited).toBe(0) // the newcomer, a real one, gives up
+  expect(await second.exited).toBe(0) // the new node, a real Serf agent, gives up
   await first.process.untilOutput('no member has voted; this node keeps the name')
   const rows = await members(first)
   expect(rows.map(({ name, addr, status }) => ({ name, addr, status }))).toEqual([
@@ -206,8 +218,9 @@ test.concurrent('a container that returns with its old name and a new address is
     () => addressSeenBy(ours),
     rows => rows.join() === `${back.address} alive`,
   )
-  expect((await addressSeenBy(real))[0]).toMatch(`${first.address} `) // Serf keeps the dead one until it is reaped
-  await new Promise(done => setTimeout(done, 6_000)) // the vote is over
+  // Serf keeps the dead member's address until the member is reaped.
+  expect((await addressSeenBy(real))[0]).toMatch(`${first.address} `)
+  await new Promise(done => setTimeout(done, 6_000)) // waits until the vote on the name is over
   expect(back.process.output).not.toContain('another node won the vote for this name')
   expect(await addressSeenBy(ours)).toEqual([`${back.address} alive`])
 })
@@ -231,12 +244,13 @@ test.concurrent('a cluster without its seed forms again after all members were o
       () =>
         serf(cluster.agents.get('a') as ClusterAgent, 'event', '-coalesce=false', 'tick').then(() =>
           linesOf(join(cluster.directory, 'a')),
-        ), // Serf writes with the next
+        ), // Serf flushes its snapshot file only with the next event
       lines => ['seed', 'b'].every(name => lines.some(line => line.startsWith(`alive: ${name} `))),
       600,
     )
     await Promise.all([...cluster.agents.values()].map(agent => agent.process.end('SIGKILL')))
-    const a = await cluster.start(kind, 'a', 2, flags('a')) // tries b and the seed, who are not there yet
+    // Tries to rejoin `b` and the seed, which aren't running yet.
+    const a = await cluster.start(kind, 'a', 2, flags('a'))
     await eventually(
       () => a.process.output,
       output =>
@@ -244,7 +258,8 @@ test.concurrent('a cluster without its seed forms again after all members were o
           output,
         ),
     )
-    const lonely = await cluster.start(kind, 'b', 3) // without its snapshot: it knows nobody
+    // Starts without its snapshot file, so it knows no other member.
+    const lonely = await cluster.start(kind, 'b', 3)
     const found = async () => {
       await eventually(
         () => members(lonely),
@@ -286,7 +301,7 @@ test.concurrent('a node that was down during a key change is named in one line b
     ['-remove', old],
   ] as const)
     await eventually(
-      () => serf(seed, 'keys', flag, which), // a response is one packet, and can be lost
+      () => serf(seed, 'keys', flag, which), // retry, because each response is a single packet that can be lost
       () => true,
     )
   const back = await away()
@@ -295,8 +310,11 @@ test.concurrent('a node that was down during a key change is named in one line b
     () => [seed.process.output, back.process.output],
     outputs => outputs.every(output => says.test(output)),
   )
-  expect(cluster.agents.get('real')?.process.output).not.toMatch(/keyring file|keys -list/) // Serf: only that decrypting failed, for ever
-  // On loopback, its join came from 127.0.0.1, which is no member. The seed's own reconnect may take minutes.
+  // Serf only keeps logging that decryption failed.
+  expect(cluster.agents.get('real')?.process.output).not.toMatch(/keyring file|keys -list/)
+  // Make the seed contact the node now, because its automatic reconnect may take minutes. The node's
+  // earlier join doesn't identify it: on loopback, that join came from 127.0.0.1, which isn't a
+  // member's address.
   await expect(serf(seed, 'join', back.address)).rejects.toThrow()
   const socket = join(cluster.directory, 'stays.1/r/agent.sock')
   const doctor = new TestProcess([process.execPath, MUSTER, 'doctor', `-socket=${socket}`])

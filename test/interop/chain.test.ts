@@ -1,4 +1,7 @@
-/** More faults of hand-made chains: agents restarted, names, many changes at once. */
+/**
+ * Tests further situations that break hand-made Serf and HAProxy setups: agent restarts, hostile member
+ * names, and many simultaneous changes.
+ */
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
@@ -19,7 +22,7 @@ import {
 import { eventually } from '../harness/wait.ts'
 
 const deps = { clock: systemClock, random: systemRandom, log: silentLog }
-const LOCAL = { profile: 'local' } // who has vanished is found within a second or two
+const LOCAL = { profile: 'local' } // detects a vanished member within a second or two
 
 test("a server that dies and one that leaves while the balancer's agent is down get no traffic from the next agent", {
   tags: 'slow',
@@ -34,7 +37,7 @@ test("a server that dies and one that leaves while the balancer's agent is down 
   await tier.signal('lb', 'KILL')
   await first.process.exited
   load.killBegins()
-  await tier.signal('web-3', 'KILL') // first, or it starts its service again
+  await tier.signal('web-3', 'KILL') // kill the agent first, or it would restart its service
   await Promise.all([tier.signal(dying, 'KILL'), tier.signal('web-4', 'TERM')])
   await Promise.all([backends[1]?.process.exited, backends[2]?.process.exited])
   load.killEnds()
@@ -42,7 +45,8 @@ test("a server that dies and one that leaves while the balancer's agent is down 
   await untilReady(next, ['web-2'])
   await eventually(
     () => poolOf(next),
-    // The dead server goes when its checks fail. What is said of web-4 depends on whether web-2 has heard of its leave.
+    // The dead server is taken out of rotation when its health checks fail. The state of web-4 isn't
+    // checked, because it depends on whether web-2 heard that web-4 left.
     servers => servers.every(({ name, state }) => name !== 'web-3' || state === 'maint'),
   )
   await load.untilServed('web-2')
@@ -112,7 +116,8 @@ test('a classic template refuses a Serf agent whose name would break hand-made h
   expect(readFileSync(join(balancer.directory, 's/haproxy.cfg'), 'utf8')).toBe(configuration)
   expect(await readyIn(balancer)).toEqual(['plain'])
   expect(await ask(tier.site)).toBe('plain')
-  const expected = /\.pid$|^lb\/s\/traffic(\/\w+\.jsonl)?$/ // the clock decides when metrics are saved
+  // Metrics are saved on a timer, so their files can appear at any time.
+  const expected = /\.pid$|^lb\/s\/traffic(\/\w+\.jsonl)?$/
   expect(files().filter(file => !before.includes(file) && !expected.test(file))).toEqual([])
 })
 

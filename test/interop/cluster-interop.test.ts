@@ -23,14 +23,17 @@ const orders: readonly (readonly Start[])[] = [
 ]
 const HOSTS: Readonly<Record<string, number>> = { s1: 1, s2: 2, m1: 3, m2: 4 }
 
-/** `serf members` asks each living agent, and `muster members` asks the first. All responses must be equal and good. */
+/**
+ * Waits until all living agents list the same members and the list satisfies `isGood`. Runs
+ * `serf members` against every living agent, and `muster members` against the first.
+ */
 async function allAgree(
   cluster: Tier,
   living: readonly string[],
   isGood: (rows: MemberRow[]) => boolean,
 ): Promise<void> {
   const agents = living.map(name => cluster.agents.get(name) as ClusterAgent)
-  // First wait without the commands, because each start of a command takes much CPU time.
+  // Poll without the commands first, because starting a command takes a lot of CPU time.
   for (const agent of agents) await eventually(() => members(agent), isGood, 200)
   await eventually(
     () =>
@@ -47,7 +50,10 @@ const statusOf = (rows: readonly MemberRow[], name: string) =>
   rows.find(row => row.name === name)?.status
 const ALL = ['s1', 's2', 'm1', 'm2']
 
-/** One of each make starts again and joins this one; then all four are alive. */
+/**
+ * Restarts one Serf agent and one Muster agent, joins them to the agent `joined`, and waits until all
+ * four are alive.
+ */
 async function comeBack(cluster: Tier, joined: string): Promise<void> {
   const flags = ['-tag=role=web', `-join=${cluster.gossip(HOSTS[joined] as number)}`]
   await cluster.start('serf', 's2', HOSTS['s2'] as number, flags)

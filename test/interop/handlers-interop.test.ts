@@ -6,7 +6,10 @@ import { serf } from '../harness/members.ts'
 import { ask, linesOf, Tier } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
 
-/** The usual hand-made balancer: a `server` line per member, and a reload by hand. */
+/**
+ * The join handler of a typical hand-made load balancer. It appends a `server` line for each member,
+ * and reloads HAProxy.
+ */
 const JOIN = `#!/bin/bash
 while read -a values; do
   [ "\${values[2]}" = backend ] || continue
@@ -20,7 +23,7 @@ while read -a values; do
 done
 "$HAPROXY" -D -f "$DIR/haproxy.cfg" -p "$DIR/haproxy.pid" -sf $(cat "$DIR/haproxy.pid")
 `
-/** A handler that writes down what it is told, a line per member. */
+/** A handler that logs the events it receives, with one line per member. */
 const TELL = `#!/bin/bash
 while read -a values; do
   echo "$SERF_EVENT $SERF_SELF_ROLE $SERF_TAG_RACK \${values[@]}" >> "$DIR/$SERF_SELF_NAME.lines"
@@ -67,7 +70,7 @@ test.concurrent('the handlers of a hand-made Serf balancer add a Muster backend 
   await eventually(servers, lines => lines.length === 0)
 })
 
-/** Serf tells tags in random order. */
+/** Sorts the tags at the end of a line, because Serf passes tags in random order. */
 function sortTags(line: string): string {
   const words = line.split(' ')
   return [...words.slice(0, -1), (words.at(-1) ?? '').split(',').sort().join()].join(' ')

@@ -1,4 +1,4 @@
-/** The real `serf keys` at agents of both makes. */
+/** Runs the real `serf keys` command against both Serf and Muster agents. */
 import { execFile } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,7 +13,10 @@ const OLD = 'AAECAwQFBgcICQoLDA0ODw=='
 const NEW = 'AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8='
 const run = promisify(execFile)
 
-/** Runs a command that fails. @returns what it said, on both outputs, and its exit code */
+/**
+ * Runs a `serf` command that is expected to fail, and returns its combined stdout and stderr and its
+ * exit code.
+ */
 async function refused(
   agent: ClusterAgent,
   command: string,
@@ -37,7 +40,10 @@ async function agreed(agents: readonly ClusterAgent[]): Promise<void> {
   await eventually(views, seen => seen.every(isWhole))
 }
 
-/** Repeats a command until it succeeds. Each response to a key query is one packet, and counts only within 1.6 s. */
+/**
+ * Retries a `serf` command until it succeeds, because each response to a key query is a single packet
+ * that is ignored unless it arrives within 1.6 s.
+ */
 function patiently(agent: ClusterAgent, ...argv: string[]): Promise<string> {
   return eventually(
     () => serf(agent, ...argv),

@@ -1,4 +1,7 @@
-/** The stock `serf` and Muster's own commands, in one cluster of a Muster agent and a Serf agent. */
+/**
+ * Tests the stock `serf` command and Muster's own commands in a cluster of one Muster agent and one
+ * Serf agent.
+ */
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { type ClusterAgent, members, serf } from '../harness/members.ts'
@@ -37,7 +40,7 @@ beforeAll(async () => {
 
 afterAll(() => cluster[Symbol.asyncDispose]())
 
-/** Waits for the handlers of both agents. @returns the lines that they have written */
+/** Waits until the handlers of both agents have run, and returns the lines that they wrote. */
 function handled(event: string): Promise<string[]> {
   return eventually(
     () => linesOf(join(cluster.directory, event)).sort(),
@@ -100,7 +103,7 @@ test.concurrent('muster tags shows and changes what serf tags has set, and other
 
 test.concurrent('serf info, rtt, reachability and monitor work at a Muster agent', async () => {
   expect(await serf(ours, 'info')).toContain('name = ours')
-  // An agent knows the coordinate of a member only after a probe.
+  // Retry, because an agent knows a member's network coordinate only after probing the member.
   for (const [agent, other] of [
     [ours, 'stock'],
     [stock, 'ours'],

@@ -1,4 +1,7 @@
-/** A Serf installation as it is: the Serf agent first, then Muster in its place, then Serf again. */
+/**
+ * Tests an unmodified Serf installation. It runs Serf first, then Muster in Serf's place, and then Serf
+ * again.
+ */
 import {
   chmodSync,
   existsSync,
@@ -21,7 +24,10 @@ const IP = '10.9.9.1'
 const RPC = [`-rpc-addr=${IP}:7373`, '-rpc-auth=sekret']
 const WITH_PID = 'echo $$ > "$0.new" && mv "$0.new" "$0" && exec "$@"'
 
-/** The file system of an installation, with a handler and every file that Serf's keys name. */
+/**
+ * Creates the files of a Serf installation under `root`, including a handler and every file that Serf's
+ * configuration refers to.
+ */
 function installation(root: string): void {
   for (const folder of ['etc/serf', 'var/lib/serf', 'path'])
     mkdirSync(join(root, folder), { recursive: true })
@@ -68,7 +74,8 @@ function installation(root: string): void {
     disable_coordinates: true,
   }
   writeFileSync(join(root, 'etc/serf/10-everything.json'), JSON.stringify(everything))
-  // Later than Debian's Serf; and there is no syslog here.
+  // These settings are kept from the Serf agent, because some are newer than Debian's Serf and there is
+  // no syslog daemon here.
   const newer = {
     enable_syslog: true,
     syslog_facility: 'LOCAL3',
@@ -152,8 +159,10 @@ test('the files and data of a Serf installation start Muster unchanged, and then
     )
     const logged = () =>
       existsSync(join(root, 'syslog')) ? readFileSync(join(root, 'syslog'), 'utf8') : ''
-    await eventually(logged, text => /^<156>.* serf\[\d+\]: agent: .*statsd_addr/m.test(text)) // 19 (LOCAL3) · 8 + 4 (warning)
-    await namespace.exec('kill', '-s', 'USR1', readFileSync(join(root, 'pid'), 'utf8').trim()) // Serf prints metrics
+    // Priority 156 = 19 (LOCAL3) · 8 + 4 (warning).
+    await eventually(logged, text => /^<156>.* serf\[\d+\]: agent: .*statsd_addr/m.test(text))
+    // This signal makes Serf print its metrics.
+    await namespace.exec('kill', '-s', 'USR1', readFileSync(join(root, 'pid'), 'utf8').trim())
     await ours.untilOutput('does not print metrics on SIGUSR1')
     expect(ours.output).not.toContain('Debugger')
     expect(await end(ours, 'INT')).toBe(0)

@@ -7,8 +7,8 @@ import { type Serf, type SerfConfig, type SerfEvent, startSerf } from '../../src
 import { until } from '../harness/wait.ts'
 
 /**
- * Muster and real Serf agents in one cluster, on loopback. The packages `serf` and `util-linux` have to be installed; without
- * them the test fails and says so.
+ * The real Serf binary. These tests run Muster and Serf agents in one cluster on loopback, and fail
+ * with an explanation unless the packages `serf` and `util-linux` are installed.
  */
 const SERF = '/usr/bin/serf'
 const KEY = 'AAECAwQFBgcICQoLDA0ODw=='
@@ -160,14 +160,15 @@ for (const encrypted of [false, true]) {
     }
     expect(acks.sort()).toEqual(['muster', 'real'])
     if (!encrypted) return
-    const keys = () => real.command('keys', '-list').catch(() => '') // it fails if a response is lost
+    const keys = () => real.command('keys', '-list').catch(() => '') // the command fails if a response is lost
     await until(async () => (await keys()).includes('2/2'), 'both keys')
   })
 }
 
 test('a Serf agent that leaves is left, a killed one is failed, and a forced out one is left', async () => {
   const { serf, events, at } = await ours('muster')
-  const joining = ['-retry-join', at, '-retry-interval', '1s'] // with -join, whoever is answered late ends
+  // With `-join`, an agent exits if the response is late.
+  const joining = ['-retry-join', at, '-retry-interval', '1s']
   const [leaver, victim] = [await realSerf('leaver', ...joining), await realSerf('victim', ...joining)]
   await until(
     () => statusOf(serf, 'leaver') === 'alive' && statusOf(serf, 'victim') === 'alive',
@@ -187,7 +188,9 @@ test('a Serf agent that leaves is left, a killed one is failed, and a forced out
 test('a Serf agent that forces us out while we are alive sees us alive again (refutation)', async () => {
   const real = await realSerf('real')
   const { serf } = await ours('muster')
-  const third = await ours('third') // with two members a real agent tells nobody: its target counts as leaving already
+  // Serf broadcasts a force-leave only if another member is alive, and the target already counts as
+  // leaving.
+  const third = await ours('third')
   await serf.join([real.at])
   await third.serf.join([real.at])
   await until(async () => /alive/.test(await lineOf(real, 'third')), 'the third there')

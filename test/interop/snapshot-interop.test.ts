@@ -1,4 +1,4 @@
-/** A data directory changes hands: what a real Serf agent remembers, ours takes over, and the other way round. */
+/** Tests that a Muster agent can start from the snapshot file of a real Serf agent, and vice versa. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -41,7 +41,8 @@ for (const first of ['serf', 'muster'] as const) {
     for (const name of ['one', 'two', 'three']) await serf(peer, 'event', '-coalesce=false', name)
     await serf(peer, 'query', '-timeout=200ms', 'load')
     await eventually(
-      () => serf(before, 'event', '-coalesce=false', 'tick').then(() => readFileSync(path, 'utf8')), // Serf writes with the next
+      // Serf flushes its snapshot file only with the next event.
+      () => serf(before, 'event', '-coalesce=false', 'tick').then(() => readFileSync(path, 'utf8')),
       text =>
         /^alive: peer /m.test(text) &&
         /^event-clock: [3-9]/m.test(text) &&
@@ -85,7 +86,8 @@ for (const first of ['serf', 'muster'] as const) {
     await serf(after, 'leave')
     await after.process.exited
     const alone = await cluster.start(first, 'keeper', 2, [`-snapshot=${path}`])
-    const second = await serf(alone, 'query', '-timeout=1s', 'anybody') // time enough to join, for one who would
+    // Gives the agent enough time to rejoin, if it were going to.
+    const second = await serf(alone, 'query', '-timeout=1s', 'anybody')
     expect(second).toContain('Total Acks: 1')
     expect((await members(alone)).map(({ name }) => name)).toEqual(['keeper'])
   })

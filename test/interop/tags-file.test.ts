@@ -1,4 +1,4 @@
-/** A tags file goes from one make of agent to the other, byte for byte. */
+/** Tests that Serf and Muster agents write identical tags files, and can read each other's. */
 import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'

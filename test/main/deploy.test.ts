@@ -1,4 +1,7 @@
-/** `muster deploy` over real SSH, to hosts whose agents run. `test/system/journey.ts` begins with bare machines. */
+/**
+ * Tests `muster deploy` over real SSH to hosts whose agents are already running.
+ * `test/system/journey.ts` starts from bare machines instead.
+ */
 // @module-tag haproxy
 import { expect, test } from 'vitest'
 import { get } from '../../src/sandbox/drivers/get.ts'
@@ -18,7 +21,8 @@ test('a deploy, a deploy that does not start, and a rollback lose no request and
   await using load = loadOn(fleet.tier)
   fleet.commit('shop', 'v2')
   const second = await deploy(fleet)
-  const ownLines = second.split('\n').filter(line => line !== '' && !line.includes('***')) // the others are the migration's
+  // The other lines are the migration's output.
+  const ownLines = second.split('\n').filter(line => line !== '' && !line.includes('***'))
   expect(ownLines.length, second).toBeLessThanOrEqual(10)
   await untilAllRun(fleet, [1, 2], 'v2')
   expect((await get(`${fleet.tier.site}assets/v1.js`)).status).toBe(200)
@@ -45,7 +49,7 @@ test('a deploy, a deploy that does not start, and a rollback lose no request and
   ])
   expect(ran.status).toBe(7)
   expect(ran.output).toContain('muster-shop\nv1 alone')
-  // These hosts have no systemd.
+  // Doctor reports the missing limits because these hosts have no systemd.
   await eventually(
     () => fleet.muster('shop', ['doctor']),
     ({ output }) => output.includes("without Muster's CPU and process limits"),

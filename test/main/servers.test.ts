@@ -1,4 +1,7 @@
-/** Servers join, crash and leave behind a real HAProxy, while visitors send GETs and POSTs. All tests share one balancer. */
+/**
+ * Servers join, crash and leave behind a real HAProxy while clients send GET and POST requests. All
+ * tests share one load balancer.
+ */
 // @module-tag haproxy
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -38,7 +41,7 @@ test('a server joins, crashes, restarts and leaves, and no request is lost', asy
   })
   await untilServing(load, 'web-3')
 
-  writeFileSync(hold, '') // the next process waits until the test has looked
+  writeFileSync(hold, '') // delays the restart until the test has seen the server leave rotation
   await crash(load, (await server.status()).services[0]?.pid as number)
   rmSync(hold)
   await untilServing(load, 'web-3')
@@ -61,7 +64,7 @@ test('a server with a stock Serf agent joins, crashes, restarts and leaves, and 
   tier.web('web-4', 4)
   await untilServing(load, 'web-4')
 
-  await serf(agent, 'leave') // the server itself runs on
+  await serf(agent, 'leave') // the web server itself keeps running
   await eventually(
     () => askMany(tier.site),
     names => names.join() === 'web-2',
@@ -81,7 +84,7 @@ async function untilServing(load: Load, server: string): Promise<void> {
   await load.untilServed(server)
 }
 
-/** Kills a server's process, and waits until the balancer has taken it out. */
+/** Kills a server's process, and waits until the load balancer has taken the server out of rotation. */
 async function crash(load: Load, process: string | number): Promise<void> {
   load.killBegins()
   await tier.signal(process, 'KILL')

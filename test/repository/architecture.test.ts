@@ -3,7 +3,10 @@ import { basename, dirname, join, relative, resolve } from 'node:path'
 import { parseSync } from 'rolldown/utils'
 import { expect, test } from 'vitest'
 
-/** The levels and their modules, as in docs/internals/architecture.md. A module imports only modules before it. */
+/**
+ * The levels and their modules, as in docs/internals/architecture.md. A module may import only the
+ * modules that come before it.
+ */
 const LEVELS: Readonly<Record<string, readonly string[]>> = {
   base: ['tools', 'codec', 'outbound', 'docker', 'event-log'],
   gossip: ['memberlist', 'serf', 'joining', 'handlers'],
@@ -13,15 +16,16 @@ const LEVELS: Readonly<Record<string, readonly string[]>> = {
   replicas: ['placement', 'applications', 'scheduler', 'autoscaler', 'rollout', 'cron', 'backups'],
   operator: ['diagnostics', 'dashboard', 'import', 'ledger'],
 }
-/** These modules join the levels into one program. */
+/** The modules that combine the levels into one program. */
 const PROGRAM = ['config', 'init', 'application', 'deploy', 'agent', 'load', 'sandbox', 'cli']
 const MODULES = [
   ...Object.entries(LEVELS).flatMap(([level, modules]) => modules.map(name => `${level}/${name}`)),
   ...PROGRAM,
 ]
 /**
- * The folders inside each module. A folder imports only those before it. `.` stands for the files beside `index.ts`.
- * Modules that are not listed have no folders.
+ * The order of the directories inside each module. A directory may import only the directories that
+ * come before it, and `.` stands for the files next to `index.ts`. Modules that aren't listed have no
+ * subdirectories.
  */
 const order: Record<string, readonly string[]> = {
   tools: ['.', 'drivers'],
@@ -107,7 +111,7 @@ const rigFiles = [...Object.keys(RIGS).map(name => `test/${name}`), 'bench'].fla
 interface Import {
   readonly file: string
   readonly target: string
-  /** By `import()`: loaded when it is called. */
+  /** True for a dynamic `import()`, which loads its target only when it is called. */
   readonly isLate: boolean
 }
 
@@ -132,7 +136,10 @@ const everyLocal = files
   .flatMap(name => importsOf(join(src, name)))
   .filter(found => found.target.startsWith('.'))
   .map(found => ({ ...found, to: relative(src, resolve(root, dirname(found.file), found.target)) }))
-/** These files say what tags mean. They import nothing, so short commands and pure modules can use them. */
+/**
+ * The files that define what tags mean. They import nothing, so that short-lived commands and pure
+ * modules can use them.
+ */
 const TAGS = ['cluster/tags/tags.ts', 'cluster/tags/local-replicas.ts']
 const local = everyLocal.filter(({ to }) => !to.startsWith('../') && !TAGS.includes(to))
 
@@ -182,16 +189,21 @@ test('no file imports itself through other files, not even for types', () => {
   expect([...cycles]).toEqual([])
 })
 
-// schema.ts holds the settings of a module. It loads zod, so index.ts does not export it.
-// routes.ts holds the internal routes of a module. Each agent loads them, also if it does not load the module.
-// responses.ts holds the schemas of their responses. They load late, so other modules import only their types.
-// api/responses/ has the schemas that the responses of internal routes embed.
-// sentences.ts holds the words of a module. It loads nothing else of the module, so short commands can use it.
-// config/settings.ts lists the flags. The help needs them, and must not load zod.
-// deploy/host/index.ts is the half of a deploy that runs on a server. It loads nothing of the laptop's half.
-// api/server.ts loads zod, which the clients of the API must not.
-// rollout/client.ts is the part of a deploy that commands use, too. It loads only the API's client.
-// diagnostics/checks.ts is the same for `muster doctor`.
+// Besides `index.ts`, other modules may import these files:
+// - `schema.ts` has a module's settings. `index.ts` doesn't export it, because it loads zod.
+// - `routes.ts` has a module's internal routes. Every agent loads them, even if it doesn't load the
+//   module.
+// - `responses.ts` has the response schemas of those routes. They are loaded lazily, so other modules
+//   import only their types.
+// - `api/responses/` has the schemas that the responses of internal routes embed.
+// - `sentences.ts` has a module's messages. It loads nothing else from the module, so that short-lived
+//   commands can use it.
+// - `config/settings.ts` lists the flags. The help needs them, and must not load zod.
+// - `deploy/host/index.ts` is the half of a deploy that runs on a host. It loads none of the code for
+//   the user's machine.
+// - `api/server.ts` is separate because it loads zod, which the API's clients must not load.
+// - `rollout/client.ts` is the part of a deploy that commands also use. It loads only the API client.
+// - `diagnostics/checks.ts` plays the same role for `muster doctor`.
 test('other modules import a module only by its index.ts, or by its schema.ts', () => {
   const isEntrance = (to: string) =>
     /^(index|routes|responses|sentences|(\w+\/)?schema)\.ts$/.test(split(to).inside) ||
@@ -206,7 +218,8 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
   const wrong = local.filter(
     ({ file, to }) => !file.endsWith('.test.ts') && moduleOf(file) !== moduleOf(to) && !isEntrance(to),
   )
-  // A browser cannot load an index.ts, so the page and the files that it uses import each other directly.
+  // A browser can't load a module's `index.ts`, so the dashboard and the files that it uses import each
+  // other directly.
   const forPage =
     /^(cluster\/api\/(summary|raw-request|scale-text|application-text)|base\/tools\/(format|alert-type))\.ts$/
   const rest = wrong.filter(
@@ -240,7 +253,10 @@ test('only cluster/tags knows how the tags of pools and the role of balancers ar
   expect(TAGS.flatMap(path => importsOf(join(src, path)))).toEqual([])
 })
 
-/** Lists the files that ship and whose code, without comments, matches a pattern. */
+/**
+ * Lists the non-test files in `src` whose path matches `directory` and whose code, ignoring comments,
+ * matches `pattern`.
+ */
 function filesWith(pattern: RegExp, directory = /^/): string[] {
   const codeOf = (name: string) =>
     readFileSync(join(src, name), 'utf8').replace(/\/\*\*[\s\S]*?\*\/|(^|\s)\/\/ .*$/gm, '')
@@ -260,13 +276,13 @@ test("only host/volumes knows the path of an application's files", () => {
   expect(filesWith(/\b(dataDirOf|volumes\??\.sourceOf|describeLocation)\(/, OUTSIDE_VOLUMES)).toEqual([
     'application/release/release.ts', // the value of $DATA_DIR
     'deploy/host/drivers/deletions.ts', // a filter for Docker's list of containers
-    'deploy/host/drivers/volume-copies.ts', // the same
+    'deploy/host/drivers/volume-copies.ts', // also a filter for Docker's list of containers
     'deploy/host/drivers/writable-layers.ts', // an argument of link-data.sh, which runs as the application's user
     'deploy/host/drivers/written-files.ts', // compared with the targets of symlinks
     'replicas/applications/drivers/stored-volumes.ts', // printed by `muster volumes`
   ])
   expect(filesWith(/\}\/data\b/, NEAR_APPLICATIONS)).toEqual([
-    'deploy/host/drivers/build.ts', // the empty stand-in for DATA_DIR that a build gets
+    'deploy/host/drivers/build.ts', // the empty directory that a build gets as DATA_DIR
     'host/supervisor/drivers/process/writable-layer.ts', // mounts DATA_DIR for a process
     'host/volumes/drivers/volumes.ts',
   ])
@@ -285,17 +301,17 @@ test('programs that walk a directory tree run confined, unless root itself has w
   expect(filesWith(walks, NEAR_APPLICATIONS).filter(name => !confined.includes(name))).toEqual([
     'deploy/host/drivers/assets.ts', // a release's tree, and a directory that `docker cp` has just filled
     'deploy/host/drivers/build.ts', // a release's tree, before the build starts
-    'deploy/host/drivers/disk.ts', // trees, releases and the ballast
+    'deploy/host/drivers/disk.ts', // release trees, releases and the ballast file
     'deploy/host/drivers/host-files.ts', // runtimes
     'deploy/host/drivers/writable-layers.ts', // a release's tree
-    'host/volumes/drivers/replacement.ts', // the empty staged directory itself, not recursively
+    'host/volumes/drivers/replacement.ts', // only the empty staged directory itself, without recursion
     'replicas/backups/drivers/repository.ts', // restic's temporary files
   ])
   const alsoUnconfined = filesWith(/(?<![.\w])(run|spawn|execFile\w*)\(/).filter(name =>
     confined.includes(name),
   )
   expect(alsoUnconfined).toEqual([
-    'host/volumes/drivers/app-directory.ts', // starts the confinement
+    'host/volumes/drivers/app-directory.ts', // sets up the confinement itself
     'host/volumes/drivers/live-files.ts', // docker pause
     'replicas/backups/drivers/restic.ts', // restic's work on repositories and dumps
   ])
@@ -327,7 +343,10 @@ test('the test rigs import each other in one direction', () => {
   expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
 
-/** The folder of a file in a module: `drivers` for `serf/drivers/serf.ts`, and `.` for files beside `index.ts`. */
+/**
+ * Returns the directory of a file within its module: `drivers` for `serf/drivers/serf.ts`, and `.` for
+ * files next to `index.ts`.
+ */
 const folderOf = (path: string) => /^([^/]+)\//.exec(split(path).inside)?.[1] ?? '.'
 const foldersOf = (path: string) => order[basename(moduleOf(path))] ?? ['.']
 const isExempt = (path: string) =>
@@ -364,7 +383,7 @@ test('the world is touched in drivers, base and cli only', () => {
   const modules = outside
     .flatMap(name => importsOf(join(src, name)))
     .filter(({ target }) => worldModules.test(target))
-  const pure = modules.filter(({ target }) => target !== 'node:net') // isIP and its kin are pure
+  const pure = modules.filter(({ target }) => target !== 'node:net') // `isIP` and similar functions do no I/O
   const calls = outside.filter(name => {
     const code = readFileSync(join(src, name), 'utf8').replace(/\/\*[\s\S]*?\*\/|\/\/.*$/gm, '')
     return world.test(code)

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 
 const root = resolve(import.meta.dirname, '../..')
 
-/** The numbers of a page's sections: `6`, `6.2`. */
+/** Returns the section numbers in a page of the wire reference, such as `6` and `6.2`. */
 function sectionsOf(page: string): Set<string> {
   const text = readFileSync(join(root, `docs/internals/wire/${page}.md`), 'utf8')
   return new Set([...text.matchAll(/^###? (\d+(?:\.\d+)?)\b/gm)].map(([, number]) => number as string))
@@ -12,7 +12,10 @@ function sectionsOf(page: string): Set<string> {
 
 const pages = new Map(['memberlist', 'serf', 'serf-rpc'].map(page => [page, sectionsOf(page)]))
 
-/** `(serf-rpc §1.1, 5)` anywhere; in the test titles of memberlist also `(6.2)`. */
+/**
+ * Finds citations such as `(serf-rpc §1.1, 5)` anywhere in a file. In the titles of memberlist's tests,
+ * a bare `(6.2)` also counts.
+ */
 function citationsIn(file: string, text: string): { page: string; section: string }[] {
   const named = [...text.matchAll(/\((memberlist|serf|serf-rpc) §?(\d[\d., ]*)/g)]
   const titles = file.startsWith('src/gossip/memberlist/')

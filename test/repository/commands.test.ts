@@ -1,29 +1,41 @@
-/** Keeps foreign text out of the commands that people copy into a shell. */
+/** Checks that untrusted text can't get unquoted into the commands that users copy into a shell. */
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseSync, Visitor } from 'rolldown/utils'
 import { expect, test } from 'vitest'
 
 const SOURCE = join(import.meta.dirname, '../../src')
-/** The beginnings of commands. The history shows Muster's own commands without the word `muster`. */
+/**
+ * Patterns for the start of a command. Some lack the word `muster`, because the history shows Muster's
+ * own commands without it.
+ */
 const BEGINNINGS = [
   'muster [a-z-]+|serf [a-z-]+|haproxy -\\w+|ip (addr|link|route)|^(restart|drain(?! undone)|scale|release)',
   'ssh|docker|podman|systemctl|journalctl|supervisorctl|kubectl|nomad|consul|curl|sudo|apt|npm|openssl',
   'kill|rm|mv|cp|cd|ls|cat|tail|mkdir|chown|chmod|useradd|usermod|ss|nft|ufw|arping|ndisc6|dig|sysctl',
 ].join('|')
-/** Matches a text that ends inside a command, or after an option. A punctuation mark ends a command. */
+/**
+ * Matches a string that ends in the middle of a command, or right after an option. A punctuation mark
+ * ends a command.
+ */
 const OPEN_COMMAND = new RegExp(
   `(?<![\\w./-])((${BEGINNINGS}) ((?![.,;:)](\\s|\\0))[^\\n\`])*|--[a-z-]+ )$`,
 )
-/** These files use `shellQuote`, for a text of the operator that must stay as it is. */
+/**
+ * These files use `shellQuote` instead, because they quote text from the operator that must stay
+ * unchanged.
+ */
 const EXCEPTIONS = [
   'operator/dashboard/views/action.tsx',
   'replicas/autoscaler/orchestrators/command.ts',
 ]
-/** Stands for a value in the text of a template. */
+/** The placeholder for an interpolated value in the text of a template literal. */
 const VALUE = '\0'
 
-/** Lists the places where a value gets into a command in another way than by the tag `shell`. */
+/**
+ * Lists the places, as `file:line`, where a value is inserted into a command without the `shell`
+ * template tag.
+ */
 function unquotedValues(file: string, code: string): string[] {
   const found: string[] = []
   const safe = new Set<unknown>()

@@ -1,4 +1,7 @@
-/** The manual's links lead somewhere, and its examples are valid. test/package/tutorial.sh runs the tutorial. */
+/**
+ * Checks that the manual's links work and that its examples are valid. The tutorial is tested by
+ * test/package/tutorial.sh.
+ */
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
@@ -12,9 +15,15 @@ import { yamlSource } from '../../src/config/source.ts'
 
 const ROOT = resolve(import.meta.dirname, '../..')
 const FENCE = /^ *```(.*)\n([\s\S]*?)^ *```$/gm
-/** A fence such as `yaml compose` has the settings of another program. */
+/**
+ * The formats of other programs. A code fence such as `yaml compose` is checked only for valid YAML
+ * syntax.
+ */
 const OTHER_FORMATS = ['compose', 'filebeat', 'kubernetes', 'scenario', 'traefik']
-/** A fence `yaml application` is an application's file, or a part of one. The part gets these lines. */
+/**
+ * A code fence marked `yaml application` contains all or part of a `muster.yaml`. These defaults
+ * complete a partial file.
+ */
 const APPLICATION = { name: 'shop', hosts: ['203.0.113.10', '203.0.113.11'], services: {} }
 
 const files = execFileSync('git', ['ls-files', '-z'], { cwd: ROOT, encoding: 'utf8' }).split('\0')
@@ -61,7 +70,10 @@ test.each(pages.flatMap(examplesOf))('the YAML at $place is valid', ({ place, fo
   }
 })
 
-/** Reads an application's files as `muster deploy` does. A later file is merged over an earlier one. */
+/**
+ * Reads `muster.yaml` files as `muster deploy` does, with each file merged over the previous one, and
+ * fails the test if the result is invalid.
+ */
 function checkApplication(texts: readonly string[]): void {
   const names = texts.join().match(/(?<=\$\{)\w+/g) ?? []
   const variables = Object.fromEntries(names.map(name => [name, 'a-long-enough-secret']))
@@ -69,7 +81,7 @@ function checkApplication(texts: readonly string[]): void {
   expect(withSecrets(readApplication(sources, variables), variables, () => '').unset).toEqual([])
 }
 
-/** Returns a page's YAML blocks, and the applications' files that its shell blocks write. */
+/** Returns a page's YAML blocks, and any `muster.yaml` files that its shell blocks write. */
 function examplesOf(page: string): { place: string; format: string; text: string }[] {
   const whole = read(page)
   return [...whole.matchAll(FENCE)].flatMap(({ 1: fence = '', 2: text = '', index }) => {
@@ -81,7 +93,7 @@ function examplesOf(page: string): { place: string; format: string; text: string
   })
 }
 
-/** Returns the targets of a page's relative links, as paths from the root. */
+/** Returns the targets of a page's relative links, as paths from the repository's root. */
 function linksOf(page: string): string[] {
   const prose = read(page)
     .replace(FENCE, '')

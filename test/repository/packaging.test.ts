@@ -1,4 +1,7 @@
-/** The files of the Debian package. `npm run test:slow -- package` installs the package. */
+/**
+ * Tests the files of the Debian package. Installing the package is tested by
+ * `npm run test:slow -- package`.
+ */
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { resolve } from 'node:path'
@@ -27,7 +30,7 @@ test("a shell can read the package's scripts", () => {
 
 test('the unit restricts its processes, and takes no message of a service', { tags: 'system' }, () => {
   const unit = resolve(PACKAGING, '../examples/service-managers/muster.service')
-  // The threshold is ten times the exposure. A unit without restrictions has 9.8.
+  // `--threshold=70` allows an exposure score of up to 7.0. A unit without restrictions scores 9.8.
   execFileSync(programPath('systemd-analyze'), ['security', '--offline=true', '--threshold=70', unit])
   expect(readFileSync(unit, 'utf8')).toMatch(/^NotifyAccess=main$/m)
 })
@@ -47,7 +50,10 @@ test("no other user can change the installer while it runs, whatever the laptop'
   expect(execFileSync('sh', ['-c', install], { env, encoding: 'utf8' })).toBe('')
 })
 
-/** Purges a host that has these files in /var/lib/muster, and a tunnel. @returns the output, and all that is left */
+/**
+ * Purges the package from a host that has a WireGuard tunnel and these files in /var/lib/muster.
+ * Returns the lines that the purge printed, followed by everything that is left on the host.
+ */
 function purge(files: readonly string[], setup = ''): string[] {
   const root = folderWith({
     ...Object.fromEntries(files.map(path => [`lib/muster/${path}`, 'x'])),

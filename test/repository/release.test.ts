@@ -1,4 +1,4 @@
-/** The checks of scripts/release.sh before it builds. */
+/** Tests the checks that scripts/release.sh makes before it builds. */
 import { spawnSync } from 'node:child_process'
 import { cpSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

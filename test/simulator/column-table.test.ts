@@ -13,7 +13,8 @@ const STATES: readonly MemberState[] = ['alive', 'suspect', 'dead', 'left']
 
 test('a column table does what a plain table does, draw by draw', () => {
   const roll = new Roll()
-  for (let number = 60; number > 0; number--) roll.enter(`m${number}`) // other views entered the names in another order
+  // As if other members' tables had registered the names in a different order.
+  for (let number = 60; number > 0; number--) roll.enter(`m${number}`)
   const tables = [new PlainTable(seededRandom(SEED)), new ColumnTable(roll, seededRandom(SEED))]
   const random = seededRandom(7)
   for (let act = 0; act < 5000; act++) {

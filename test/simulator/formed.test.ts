@@ -57,7 +57,7 @@ test('in an undisturbed cluster nobody is declared dead, and each member sends a
 })
 
 test('all members know of a join, a leave and a crash within twice the theoretical time', () => {
-  // docs/internals/simulation.md has the formulas. These are their results for 60 members.
+  // The theoretical times for 60 members, from the formulas in docs/internals/simulation.md.
   const [gossipMs, crashMs] = [864, 10_560]
   const cluster = new SimulatedCluster({ members: 60, seed: 2, formed: true })
   cluster.clock.advance(10_000)

@@ -73,7 +73,8 @@ test('news sent directly arrives within one round trip', () => {
 test('a member that was suspended for a minute accuses nobody when it wakes, and all members see it alive again', () => {
   const cluster = joined(10)
   cluster.clock.advance(40_000)
-  // A member that refutes a suspicion takes the next incarnation.
+  // A member increments its incarnation when it refutes a suspicion, so unchanged incarnations mean
+  // that nobody was suspected.
   const refuted = () =>
     cluster.running.filter(({ name }) => name !== 'm2').map(({ swim }) => swim.local.incarnation)
   const before = refuted()
@@ -84,7 +85,7 @@ test('a member that was suspended for a minute accuses nobody when it wakes, and
   expect(refuted()).toEqual(before)
 })
 
-/** A peer's list in which m3 has left at 40. */
+/** A push/pull message from a peer that still believes that m3 left at Lamport time 40. */
 const remembersLeave = encodeSerfMessage({
   type: 'pushPull',
   ltime: 42,

@@ -1,4 +1,4 @@
-/** `register: consul`, with a real Consul. */
+/** Tests `register: consul` against a real Consul. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -77,7 +77,7 @@ test('consul catalog sees a service come and go, and the entry outlives its agen
   expect(entry).toMatchObject({ Service: { ID: idOf(tier, 2), Address: tier.ip(2), Port: 3000 } })
   const pid = await pidOf(web)
 
-  // An entry that was deleted meanwhile would have another index.
+  // If the entry were deleted and registered again, it would have a different `CreateIndex`.
   const indexOf = async () =>
     (await consul.api<Health[]>('GET', 'health/service/web')).map(({ Service }) => Service.CreateIndex)
   const before = await indexOf()
@@ -287,7 +287,8 @@ test('a drained service stays out of Consul when its agent starts again while no
     () => drained.status(),
     ({ services }) => services[0]?.state === 'ready',
   )
-  // The next host is listed later than web-2 would be.
+  // Start another host as a marker. By the time it is listed, web-2 would have been listed too if it
+  // had registered.
   server(tier, consul, 4)
   const entries = await eventually(
     () => passing(consul),

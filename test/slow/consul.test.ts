@@ -1,4 +1,4 @@
-/** The provider `consul`, with a real Consul. */
+/** Tests the `consul` provider against a real Consul. */
 // @module-tag slow
 import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -45,7 +45,7 @@ test('checks, maintenance, weights and a lost node decide about the servers', as
   await using scope = new Scope()
   const consul = await Consul.start(tier)
   const client = await Consul.start(tier, { host: 101, server: consul })
-  // Both have the same id, and no address of their own.
+  // Both registrations have the same ID, and neither has an address, so each uses its node's address.
   const service = { ID: 'web', Check: { TTL: '1h', Status: 'passing' } }
   await register(consul, 3000, { ...service, Weights: { Passing: 10, Warning: 2 } })
   await register(client, 3000, service)

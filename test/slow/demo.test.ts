@@ -1,4 +1,4 @@
-/** `muster demo` as a user starts it. */
+/** Runs `muster demo` the way a user would. */
 import { execSync, spawnSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -37,7 +37,7 @@ test('Ctrl-C ends the demo and all that it has started', async () => {
   const { demo, leftovers } = startDemo()
   await demo.untilOutput('Sending')
   expect(await demo.end('SIGINT')).toBe(130)
-  await until(() => leftovers().length === 0) // the demo's guard ends a moment later
+  await until(() => leftovers().length === 0) // the demo's guard process exits a moment later
 })
 
 test('in a terminal, the demo keeps running until Ctrl-C, and its suggestions work', async () => {
@@ -87,7 +87,10 @@ test('the demo fails if a host dies that it has not killed', async () => {
   expect(demo.output).toMatch(/^failed: /m)
 })
 
-/** The demo gets a temporary directory of its own, whose name also marks its processes. */
+/**
+ * Starts the demo with its own temporary directory. The directory's name in `TMPDIR` also identifies
+ * the demo's processes.
+ */
 function startDemo({ inTerminal = false } = {}) {
   const directory = mkdtempSync(join(tmpdir(), 'd-'))
   const command = [process.execPath, MUSTER, 'demo']

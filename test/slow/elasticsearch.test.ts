@@ -1,4 +1,7 @@
-/** `log.ship.elasticsearch` with real agents and Elasticsearch itself. The users have exactly the privileges that the manual lists. */
+/**
+ * Tests `log.ship.elasticsearch` with real agents and a real Elasticsearch. The Elasticsearch users
+ * have exactly the privileges that the manual lists.
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest'
@@ -33,7 +36,7 @@ test('each of 20,000 lines is stored once, although the agent and Elasticsearch 
   const writer = new LineWriter(tier, 'n1', 500)
   const first = startAgent(tier, 'muster', writer)
 
-  // Each kill comes while more lines are being written and shipped.
+  // Each kill happens while more lines are being written and shipped.
   writer.allow(10_000)
   await untilStored(server, 2_000)
   await tier.signal('n1', 'KILL')
@@ -45,7 +48,7 @@ test('each of 20,000 lines is stored once, although the agent and Elasticsearch 
   await server.kill()
   await server.startAgain()
   await untilStored(server, 20_000)
-  await tier.signal('n1', 'TERM') // a repeated line would come before the agent exits
+  await tier.signal('n1', 'TERM') // any duplicate line would be shipped before the agent exits
   await second.process.exited
 
   await expectStoredOnce(server, writer.lines)
@@ -79,7 +82,10 @@ function startAgent(tier: Tier, user: string, writer: LineWriter): TierAgent {
   })
 }
 
-/** Only the template can have given `client.ip` a type, because no line of these tests has that field. */
+/**
+ * Asserts that the index template was applied. Only the template can have given `client.ip` a type,
+ * because no line in these tests has that field.
+ */
 async function expectMappingOfTemplate(): Promise<void> {
   const { fields } = await server.api<{ fields: object }>(
     'GET',

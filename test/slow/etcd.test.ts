@@ -1,4 +1,4 @@
-/** The provider `etcd` with a real etcd: prefixes, logins, TLS and failures. */
+/** Tests the `etcd` provider against a real etcd: prefixes, logins, TLS and failures. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -25,7 +25,7 @@ function follow(
   return startEtcdProvider(prefix, poolContext({ settings: { etcd }, env }), scope)
 }
 
-/** Adds the user `muster`, who can read `/services/web/`. */
+/** Enables authentication, and adds the user `muster`, who can read `/services/web/`. */
 async function enableAuth(etcd: Etcd): Promise<void> {
   await etcd.ctl('user', 'add', 'root:root')
   await etcd.ctl('user', 'add', 'muster', '--new-user-password=open: sesame')

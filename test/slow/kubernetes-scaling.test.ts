@@ -1,4 +1,7 @@
-/** `scale` on a pool from Kubernetes, with the real API server and controllers, and the rights that the docs give. */
+/**
+ * Tests `scale` on a pool from Kubernetes, using the real API server and controllers, and the
+ * permissions that the manual lists.
+ */
 // @module-tag slow
 import { setTimeout as pause } from 'node:timers/promises'
 import { expect, test } from 'vitest'
@@ -79,7 +82,10 @@ test('a missing right, an autoscaler and a rollout each hold Muster back, and it
   await site.untilReplicas(3)
 })
 
-/** A deployment with one replica behind a balancer. It does the work of the kubelet, too. */
+/**
+ * A Kubernetes deployment with one replica behind a load balancer. This class also plays the role of
+ * the kubelet.
+ */
 class Site implements AsyncDisposable {
   readonly tier: Tier
   readonly cluster: Kubernetes
@@ -114,7 +120,9 @@ class Site implements AsyncDisposable {
     return site
   }
 
-  /** Waits until the deployment has this number, and the pool has as many servers. */
+  /**
+   * Waits until the deployment has `count` replicas and the pool has the same number of ready servers.
+   */
   async untilReplicas(count: number): Promise<void> {
     const look = async () => ({
       wanted: (await this.cluster.ask<{ spec: { replicas: number } }>('GET', WEB)).spec.replicas,
@@ -138,7 +146,7 @@ class Site implements AsyncDisposable {
       for (const { metadata, status } of await this.cluster.pods()) {
         const { name, deletionTimestamp } = metadata
         if (deletionTimestamp !== undefined)
-          await this.#stop(name).catch(() => undefined) // the next round
+          await this.#stop(name).catch(() => undefined) // retried in the next round
         else if (status.podIP === undefined && this.startsPods)
           await this.#start(name).catch(() => undefined)
       }
@@ -155,13 +163,13 @@ class Site implements AsyncDisposable {
         host,
         process: this.tier.run(name, [process.execPath, WORKERS_APP], env, host),
       })
-    // The readiness probe.
+    // This request stands in for the pod's readiness probe.
     if ((await ask(`http://${HOST}:3000/`)).startsWith(name)) await this.cluster.report(name, [HOST])
   }
 
   /**
-   * The pause of `preStop` lasts until the balancer has drained the pod, so that a busy machine changes nothing.
-   * The last pod is never drained, and goes at once.
+   * Stops a pod once the load balancer has drained it. This simulates a `preStop` pause that is always
+   * long enough, even on a busy machine. The last pod is never drained, so it stops immediately.
    */
   async #stop(name: string): Promise<void> {
     const servers = await poolOf(this.balancer)

@@ -1,4 +1,4 @@
-/** The provider `kubernetes` against the real API server and controllers. */
+/** Tests the `kubernetes` provider against the real API server and controllers. */
 // @module-tag slow
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
@@ -87,7 +87,10 @@ describe('in one cluster', () => {
     )
   }
 
-  /** All that a user would learn of the provider, as one text. */
+  /**
+   * Returns everything that a user would see of the provider as one string: its servers, refused
+   * entries and alerts.
+   */
   function viewOf(provider: Provider): string {
     const listing = provider.list()
     if ('unknown' in listing) return listing.unknown
@@ -296,7 +299,7 @@ describe('in one cluster', () => {
     write('secrets/ca.crt', readFileSync(cluster.files.ca_file, 'utf8'))
     write('secrets/namespace', 'prod')
     await newToken()
-    // Only in the tier's mount namespace.
+    // These mounts exist only in the tier's mount namespace, so they don't affect the real `/run`.
     await tier.exec(
       'sh',
       '-c',

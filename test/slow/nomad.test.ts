@@ -1,4 +1,4 @@
-/** The provider `nomad`, and the scaling of its groups, with a real Nomad. */
+/** Tests the `nomad` provider, and the scaling of Nomad's task groups, against a real Nomad. */
 // @module-tag slow
 import { expect, test } from 'vitest'
 import { makeCertificate } from '../harness/certificates.ts'
@@ -27,7 +27,10 @@ import { poolContext } from '../support/provider-conformance.ts'
 import { registryConformance, untilAlert } from '../support/registry-conformance.ts'
 
 const NEVER = new AbortController().signal
-/** A server that is kept by mistake is still in traffic at the end of a test. */
+/**
+ * A shutdown delay so long that a server that Muster keeps by mistake is still in rotation when the
+ * test ends.
+ */
 const LONG_DELAY_MS = 600_000
 
 registryConformance('nomad', async tier => {
@@ -40,7 +43,7 @@ registryConformance('nomad', async tier => {
       return `${tier.ip(number)}:${tier.ports.web}`
     },
     remove: async number => void (await nomad.api('DELETE', `job/web-${number}`)),
-    stop: () => Promise.resolve(), // Nomad does that
+    stop: () => Promise.resolve(), // Nomad stops the server itself
     kill: () => nomad.kill(),
     startEmpty: () => nomad.startEmpty(),
   }
@@ -188,7 +191,8 @@ test('TLS with a client certificate works, a dead address is skipped, and a lack
   await using scope = new Scope()
   const files = await makeCertificate(tier, [tier.ip(110)])
   const settings = Object.entries(files).map(([key, path]) => `${key} = "${path}"`)
-  // The harness speaks no TLS. So this server never gets a leader, and its response proves the handshake.
+  // The test harness can't talk to Nomad over TLS. This server is therefore set up never to get a
+  // leader, and its "No cluster leader" response proves that the handshake worked.
   const config = `tls {\n http = true\n verify_https_client = true\n ${settings.join('\n')}\n}\nserver { bootstrap_expect = 3 }`
   const nomad = Nomad.launch(tier, { isOnlyServer: true, config })
   const address = [`${tier.ip(99)}:4646`, nomad.address]
@@ -202,7 +206,10 @@ test('TLS with a client certificate works, a dead address is skipped, and a lack
   await untilUnknown(await follow(scope, { env: base }), /client certificate/)
 })
 
-/** Starts Nomad, and a balancer that finds its servers in `provider`. @param pool more settings of the pool */
+/**
+ * Starts Nomad, and a load balancer that discovers its servers through `provider`.
+ * @param pool additional settings for the pool
+ */
 async function startSite(tier: Tier, provider: 'nomad' | 'consul', pool: object = {}) {
   const consul = provider === 'consul' ? await Consul.start(tier) : undefined
   const nomad = await Nomad.start(tier, consul && { consul })
@@ -217,7 +224,7 @@ function startBalancer(tier: Tier, providers: object, pool: object): TierAgent {
   })
 }
 
-/** Waits until the pool has so many servers, and all take requests. */
+/** Waits until the pool has exactly `count` servers and all of them are in rotation. */
 async function untilCount(balancer: TierAgent, count: number): Promise<void> {
   await eventually(
     async () => ({ pool: await poolOf(balancer), ready: await readyIn(balancer) }),

@@ -1,4 +1,7 @@
-/** The sink `elasticsearch` with a real OpenSearch, without an agent: templates, and each kind of refusal. */
+/**
+ * Tests the `elasticsearch` sink against a real OpenSearch, without an agent. It covers templates and
+ * each way in which a write can be refused.
+ */
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { OpenSearch } from '../harness/opensearch.ts'
 import { Tier } from '../harness/tier.ts'
@@ -18,7 +21,7 @@ beforeAll(async () => {
 })
 afterAll(() => tier[Symbol.asyncDispose]())
 
-/** Writes as an agent that has just started. */
+/** Writes the records through a new sink, as an agent would that has just started. */
 async function write(index: string, records: readonly LogRecord[]) {
   const warnings: string[] = []
   const log = { ...silentLog, warn: (_: object, sentence: string) => void warnings.push(sentence) }

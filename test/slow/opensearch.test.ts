@@ -1,4 +1,4 @@
-/** `log.ship.elasticsearch` with real agents and a real OpenSearch. */
+/** Tests `log.ship.elasticsearch` with real agents and a real OpenSearch. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
@@ -137,9 +137,9 @@ test('each of 60,000 lines from three hosts is stored once, although agents and 
 
   for (let round = 0; round < 3; round++) {
     const host = hosts[round] as (typeof hosts)[number]
-    await host.writer.write(1) // its agent has started the service
+    await host.writer.write(1) // proves that the host's agent has started the service
     for (const { writer } of hosts) writer.allow(6_000)
-    await untilStored(server, round * 18_000 + 6_000) // so the kills come while lines are on their way
+    await untilStored(server, round * 18_000 + 6_000) // so that the kills happen while lines are being shipped
     await tier.signal(host.writer.name, 'KILL')
     await host.agent.process.exited
     host.agent = tier.startAgain(host.writer.name, host.number)
@@ -152,7 +152,8 @@ test('each of 60,000 lines from three hosts is stored once, although agents and 
   for (const { agent } of hosts) await untilRefused(agent, 'cluster_block_exception')
   await setReadOnly(false)
   await untilStored(server, 60_000)
-  for (const { writer } of hosts) await tier.signal(writer.name, 'TERM') // a repeated line would come before the end
+  // Any duplicate line would be shipped before the agent exits.
+  for (const { writer } of hosts) await tier.signal(writer.name, 'TERM')
   for (const { agent } of hosts) await agent.process.exited
 
   const written = hosts.flatMap(({ writer }) => writer.lines)

@@ -1,4 +1,7 @@
-/** `log.ship.otlp` with a real receiver. A misspelt key also gets a 200, so the tests read what the receiver shows. */
+/**
+ * Tests `log.ship.otlp` against a real receiver. The tests read what the receiver displays, because it
+ * also responds with 200 to a misspelled key.
+ */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -13,7 +16,10 @@ import { logRecord, REQUEST_RECORD } from '../support/log-record.ts'
 
 const TOKEN = 'open-sesame'
 
-/** otel-tui has the receiver of the OpenTelemetry Collector. It shows its last 1,000 records on a terminal. */
+/**
+ * Returns controls for otel-tui, which embeds the OpenTelemetry Collector's receiver and displays its
+ * last 1,000 records in a terminal.
+ */
 function receiverIn(tier: Tier) {
   const ip = tier.ip(100)
   let starts = 0
@@ -22,7 +28,7 @@ function receiverIn(tier: Tier) {
   const screen = () => tmux('capture-pane', '-p')
   return {
     url: `http://${ip}:4318`,
-    /** Returns the screen as soon as it has all these texts. */
+    /** Waits until the screen contains all these strings, and returns the screen. */
     untilShown: (texts: readonly string[]) =>
       eventually(screen, shown => texts.every(text => shown.includes(text))),
     async start() {
@@ -63,7 +69,7 @@ test('no line is missing after a wrong token, and after a kill of the receiver a
   writeFileSync(token_file, TOKEN)
   await untilShown(0)
 
-  await receiver.kill() // it forgets the first 100 lines
+  await receiver.kill() // the receiver forgets the first 100 lines
   await writer.write(100)
   await receiver.start()
   await untilShown(100)

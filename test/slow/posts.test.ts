@@ -1,4 +1,7 @@
-/** POSTs on a healthy site, at the moments when applications close their connections (docs/decisions/0012). */
+/**
+ * Sends POST requests to a healthy site at the moments when applications close their connections
+ * (docs/decisions/0012).
+ */
 // @module-tag slow
 import { writeFileSync } from 'node:fs'
 import { Agent, request } from 'node:http'
@@ -12,7 +15,10 @@ const AT_ONCE = 200
 const BURSTS = 10
 const BURSTS_PER_DEPLOY = 5
 
-/** Each application writes the body of a POST into its ledger. It closes a connection that was idle for `idleMs`. */
+/**
+ * Each application writes the body of every POST to its ledger, and closes a connection once it has
+ * been idle for `idleMs`.
+ */
 const APPLICATIONS = {
   Node: {
     idleMs: 5_000,
@@ -77,14 +83,15 @@ async function sendBursts(name: keyof typeof APPLICATIONS, pool: object, count: 
       burst % BURSTS_PER_DEPLOY === 0 && deploy(),
     ])
     agent.destroy()
-    await pause(idleMs - 200 + 125 * burst) // both applications close up to a second late
+    // Vary the pause, because both applications close idle connections up to a second late.
+    await pause(idleMs - 200 + 125 * burst)
   }
   const ids = tier.executed()
   const executed = new Set(ids).size
   return { failed, doubled: ids.length - executed, executed }
 }
 
-/** @returns true if the response is 200 */
+/** Sends a POST with `id` as its body, and returns true if the response status is 200. */
 function post(url: string, agent: Agent, id: number): Promise<boolean> {
   return new Promise(resolve => {
     request(url, { method: 'POST', agent }, response =>

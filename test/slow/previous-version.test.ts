@@ -1,4 +1,7 @@
-/** An agent of an earlier version is replaced by one of this version under load, and back. `upgrade.sh` builds the earlier one. */
+/**
+ * Replaces an agent of the previous version with the current version under load, and then downgrades it
+ * again. `upgrade.sh` builds the previous version.
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -31,7 +34,7 @@ function backendOf(tier: Tier, program: string, host: number): TierAgent {
   return tier.backend(`web-${host}`, host, { cluster: CLUSTER })
 }
 
-/** Collects all that must be the same before and after an agent is replaced. */
+/** Collects everything that must stay the same when an agent is replaced. */
 async function remainderOf(tier: Tier, [lb, ...backends]: readonly TierAgent[]): Promise<object> {
   const drains = (await ask<DrainList>(tier, lb as TierAgent, 'drain', '--list')).drains
   return {

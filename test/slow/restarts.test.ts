@@ -1,6 +1,6 @@
 /**
- * Restarts as people try them, under 100 POSTs a second: no request is lost, and none runs twice. They are slow,
- * because most applications here need 14 s to start.
+ * Tests the ways in which people restart services, under 100 POSTs per second. No request may be lost
+ * or executed twice. The tests are slow because most applications here need 14 s to start.
  */
 import { randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -28,11 +28,14 @@ interface Site {
   readonly lb: TierAgent
   readonly webs: readonly TierAgent[]
   readonly load: Load
-  /** Installs a new version of the application on all hosts: the lines of a shell script. */
+  /** Installs a new version of the application, given as a shell script, on all hosts. */
   release(script: string): void
 }
 
-/** A balancer and servers `web-2`, `web-3` …, whose application is a shell script. */
+/**
+ * Starts a load balancer, `count` servers named `web-2`, `web-3` and so on, and the load. The servers'
+ * application is a shell script.
+ */
 async function standUp(tier: Tier, count: number, more: object = {}): Promise<Site> {
   const app = join(tier.directory, 'app.sh')
   const release = (script: string) => writeFileSync(app, script)
@@ -63,7 +66,7 @@ async function expectNothingLost({ tier, load }: Site): Promise<void> {
   expect(posts).toBeGreaterThan(100)
 }
 
-/** Changes the configuration of a host's service, as an editor would. */
+/** Sets `VERSION` for the service in a host's configuration file, without applying the change. */
 function edit(agent: TierAgent, version: string): void {
   const path = join(agent.directory, 'muster.yaml')
   const config = JSON.parse(readFileSync(path, 'utf8')) as {
@@ -164,7 +167,8 @@ test.concurrent('a server that was kept out after many crashes gets requests rig
       const servers = await poolOf(site.lb)
       const isReady = servers.some(({ name, state }) => name === web.name && state === 'ready')
       const pid = await pidOf(web)
-      if (isReady && pid !== undefined) await tier.signal(pid, 'KILL').catch(() => undefined) // it may have ended
+      // The process may have exited already.
+      if (isReady && pid !== undefined) await tier.signal(pid, 'KILL').catch(() => undefined)
       return servers
     },
     servers => servers.some(({ why }) => why?.code === 'ejected-flapping'),

@@ -1,4 +1,7 @@
-/** Situations in which the summary was once false, with two real balancers under load. The pauses belong to the situations. */
+/**
+ * Tests situations in which the status summary used to be wrong, with two real load balancers under
+ * load. The pauses are part of the situations being reproduced.
+ */
 import { expect, test } from 'vitest'
 import type { Machine } from '../harness/machine-tier.ts'
 import { eventually } from '../harness/wait.ts'
@@ -24,7 +27,9 @@ const untilSaid = (site: Site, balancer: Machine, words: RegExp) =>
     TIMEOUT_MS,
   )
 
-/** Returns all that the balancers say in this time, a line for each summary. */
+/**
+ * Polls the load balancers' summaries for `seconds`, and returns one line for each distinct summary.
+ */
 async function saidIn(site: Site, seconds: number, balancers = site.tier.balancers): Promise<string> {
   const lines = new Set<string>()
   for (let second = 0; second < seconds; second++, await pause(1))

@@ -1,4 +1,7 @@
-/** `register: etcd` and `register: zookeeper`, as the stores' own clients and a balancer see them. */
+/**
+ * Tests `register: etcd` and `register: zookeeper` from the point of view of the stores' own clients
+ * and of a load balancer.
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
@@ -14,12 +17,15 @@ import { fragileService } from '../support/fragile-service.ts'
 import { poolContext } from '../support/provider-conformance.ts'
 import { untilAlert } from '../support/registry-conformance.ts'
 
-/** A running store, seen through its own client. All names are below `/services/web`. */
+/**
+ * A running etcd or ZooKeeper, accessed through its own command-line client. All names are relative to
+ * `/services/web`.
+ */
 interface Store {
   readonly server: Etcd | ZooKeeper
   names(): Promise<string[]>
   value(name: string): Promise<unknown>
-  /** From now on, only the user `muster` with the password `sesame` can write. */
+  /** Turns on access control, so that only the user `muster` with the password `sesame` can write. */
   protect(): Promise<void>
 }
 

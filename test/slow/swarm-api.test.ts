@@ -1,4 +1,4 @@
-/** The provider `swarm` and its workload, against a real Swarm of two engines. */
+/** Tests the `swarm` provider and its workload against a real Swarm of two Docker hosts. */
 import { once } from 'node:events'
 import { copyFileSync, mkdirSync } from 'node:fs'
 import { createServer, type RequestListener, request } from 'node:http'
@@ -17,7 +17,7 @@ import { followRegistry } from '../../src/balancer/providers/registry-provider.t
 import { swarmRegistry } from '../../src/balancer/providers/swarm/swarm-provider.ts'
 
 const HOST_PORT = '--publish=mode=host,target=3000'
-/** The address of the test's own process. */
+/** The host number of the test process's own address. */
 const OWN = 254
 const { signal } = new AbortController()
 
@@ -156,7 +156,7 @@ describe('with an open port', () => {
       return (await fetch(url, { method: 'POST', headers, body: spec })).text()
     }
     await eventually(post, response => response.includes('Warnings'))
-    // An old version of the API has no sysctls.
+    // This old API version doesn't know sysctls, so scaling with it could drop them from the service.
     const context = { env: { DOCKER_API_VERSION: '1.39' } }
     const provider = await follow('web')
     await untilListed(provider, [/ready/])
@@ -321,7 +321,7 @@ function registryOf(service: string, more: Partial<PoolContext> = {}, network?: 
   return swarmRegistry({ service, network }, contextOf(more))
 }
 
-/** Starts a provider that ends with the test. */
+/** Starts a provider that is stopped when the test finishes. */
 function follow(service: string, more: Partial<PoolContext> = {}, network?: string): Promise<Followed> {
   const scope = new Scope()
   onTestFinished(() => scope[Symbol.asyncDispose]())
@@ -333,7 +333,7 @@ function problemOf(service: string, more: Partial<PoolContext> = {}): Promise<st
   return lists.next().then(() => 'none', String)
 }
 
-/** Returns a line for each server, and for each entry that is refused. Sorted. */
+/** Returns one line per server, sorted, followed by one line per refused entry. */
 function listed(provider: Followed): string[] {
   const list = provider.list()
   if ('unknown' in list) return [list.unknown]
@@ -350,7 +350,7 @@ async function untilListed(provider: Followed, wanted: readonly (string | RegExp
   )
 }
 
-/** Starts a server that ends with the test. @returns its `ip:port` */
+/** Starts an HTTP server that is closed when the test finishes, and returns its `ip:port`. */
 async function serve(listener: RequestListener): Promise<string> {
   const server = createServer(listener).listen(0, tier.ip(OWN))
   onTestFinished(() => server.close().closeAllConnections())
@@ -358,14 +358,20 @@ async function serve(listener: RequestListener): Promise<string> {
   return `${tier.ip(OWN)}:${(server.address() as AddressInfo).port}`
 }
 
-/** Returns settings with a proxy before the manager. @param before sees each request. A number is a status that refuses it */
+/**
+ * Starts a proxy in front of the Swarm manager, and returns provider settings that point to the proxy.
+ * @param before is called for each request. If it returns a number, the proxy refuses the request with
+ *   that status
+ */
 async function behindRelay(before: (incoming: Parameters<RequestListener>[0]) => unknown) {
   const socketPath = swarm.engines.socketOf(MANAGER)
   const relay = async (...[incoming, response]: Parameters<RequestListener>) => {
     const status = await before(incoming)
     if (typeof status === 'number') return void response.writeHead(status).end()
     const { method, url: path, headers } = incoming
-    const body = await buffer(incoming) // in one write, because the engine may close as soon as it has all
+    // Send the body in one write, because Docker may close the connection as soon as it has the whole
+    // body.
+    const body = await buffer(incoming)
     const outgoing = request({ socketPath, method, path, headers }, answer =>
       answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers)),
     )

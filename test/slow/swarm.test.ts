@@ -1,4 +1,7 @@
-/** A balancer in front of a real Swarm of two engines, under load. `swarm-api.test.ts` has the single cases. */
+/**
+ * Tests a load balancer in front of a real Swarm of two Docker hosts, under load. The individual cases
+ * are in `swarm-api.test.ts`.
+ */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { MANAGER, openSwarmHosts, OVERLAY, Swarm, WORKER } from '../harness/swarm.ts'
@@ -14,7 +17,10 @@ import {
 import { eventually } from '../harness/wait.ts'
 import { type RegistryRig, registryConformance, untilAlert } from '../support/registry-conformance.ts'
 
-/** On an overlay network, a task gets its SIGTERM 2 s later. */
+/**
+ * The options that the manual recommends. On an overlay network, a task gets its SIGTERM 2 s later than
+ * it otherwise would.
+ */
 const AS_DOCUMENTED = ['--publish=mode=host,target=3000', `--network=${OVERLAY}`]
 
 registryConformance('Swarm', tier => openRig(new Swarm(tier), tier), { hosts: openSwarmHosts })
@@ -59,7 +65,7 @@ test('a rise and fall of traffic raises and lowers the replicas, and no request 
     )
   await untilReplicas(1)
   const load = loadOn(tier, { ratePerSecond: 5, timeoutMs: 60_000 })
-  // These clients wait for each response. So no pile of requests grows while the replicas start.
+  // wrk's clients wait for each response, so requests don't pile up while the new replicas start.
   const crowd = tier.spawn(['wrk', '-t1', '-c24', '-d3m', '-H', 'x-ledger-id: 1', tier.site])
   await untilReplicas(4)
   await crowd.end('SIGKILL')
@@ -102,7 +108,10 @@ function startBalancer(swarm: Swarm, tier: Tier, more: object = {}) {
   })
 }
 
-/** Swarm cannot stop a chosen task, but it can drain a node. So web-2 is alone on the manager. */
+/**
+ * Sets up the Swarm for the registry conformance tests. Swarm can't stop a particular task, but it can
+ * drain a node, so web-2 runs alone on the manager.
+ */
 async function openRig(swarm: Swarm, tier: Tier): Promise<RegistryRig> {
   await swarm.start()
   const manager = await swarm.nodeId(MANAGER)
@@ -127,10 +136,11 @@ async function openRig(swarm: Swarm, tier: Tier): Promise<RegistryRig> {
       }
       const isNew = (address: string) => !before.includes(address)
       const address = await eventually(async () => (await publishedOn(host)).find(isNew), Boolean)
-      await eventually(() => askMany(`http://${address}/`, 1), Boolean) // it has read its name
+      // Once the task responds, it has read its name.
+      await eventually(() => askMany(`http://${address}/`, 1), Boolean)
       return address as string
     },
-    // The worker is full, so no other task takes its place.
+    // The worker already has its maximum number of replicas, so no other task replaces the drained one.
     remove: async () => void (await swarm.docker(`node update --availability=drain ${manager}`)),
     stop: async () => undefined,
     kill: () => swarm.engines.kill(MANAGER),

@@ -1,4 +1,4 @@
-/** A real Traefik that takes its servers from the cluster. */
+/** Tests a real Traefik that gets its servers from the cluster. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -22,7 +22,7 @@ function server(tier: Tier, host: number, service = {}): TierAgent {
   return tier.muster(`web-${host}`, host, { cluster, services: { web } })
 }
 
-/** Uses the lines that `muster dashboard --traefik` prints. */
+/** Starts Traefik with the configuration that `muster dashboard --traefik` prints. */
 async function startTraefik(tier: Tier, edge: TierAgent): Promise<void> {
   const output = await eventually(() => tier.ask(edge, 'dashboard', '--traefik'), Boolean)
   const providers = /^providers:\n( .*\n)+/m.exec(output)?.[0]
@@ -50,7 +50,8 @@ test('Traefik serves from a cluster without a balancer, and restarts and stops l
   await startTraefik(tier, edge)
   await expect(apiRequest(edge.socket, 'GET /v1/traefik', {})).rejects.toMatchObject({ status: 503 })
   expect((await get(`http://${tier.ip(1)}:7374/v1/traefik`)).status).toBe(401)
-  // On a busy machine, Traefik has needed 9 s to apply a document that it had fetched.
+  // The delay is long because, on a busy machine, Traefik once took 9 s to apply a configuration that
+  // it had fetched.
   const stop = { signal: 'SIGKILL', delay: '20s' }
   const fixed = server(tier, 2, { stop })
   const moving = server(tier, 3, { port: 'auto', stop })
@@ -62,7 +63,7 @@ test('Traefik serves from a cluster without a balancer, and restarts and stops l
   await tier.ask(moving, 'restart', 'web')
   await untilAnswering(tier, 'web-2', 'web-3')
 
-  // The new agent does not know what Traefik has.
+  // After the handover, the new agent doesn't know which configuration Traefik last fetched.
   await tier.ask(edge, 'handover')
   await edge.process.exited
   edge = tier.startAgain('edge', 1)

@@ -1,4 +1,4 @@
-/** Real applications under traffic that rises and falls: the number of replicas follows. */
+/** Tests that the number of replicas follows rising and falling traffic, with real applications. */
 // @module-tag slow
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -11,7 +11,9 @@ const APPS = join(import.meta.dirname, '../fixtures/scaling')
 const NODE = [process.execPath, join(APPS, 'app.mjs')]
 const GUNICORN = ['sh', '-c', `exec gunicorn --workers 2 --bind "$HOST:$PORT" --chdir ${APPS} app:app`]
 const SCALE = { min: 2, max: 30, down_after: '15s' }
-/** More than twice `down_after`. A number that flaps never stays for so long. */
+/**
+ * More than twice `down_after`, so that a replica count that flaps never stays the same for this long.
+ */
 const STEADY_SECONDS = 35
 
 test('Node with a tenth of a core for each replica follows its traffic', async () => {
@@ -35,12 +37,13 @@ test('Node with a tenth of a core for each replica follows its traffic', async (
 test('doctor names concurrency when requests wait inside gunicorn', async () => {
   await using tier = await Tier.open()
   const site = await Site.start(tier, 'no concurrency', [GUNICORN], { ...SCALE, min: 1 })
-  // These clients wait for each response. So no pile of requests grows, and only gunicorn's listen queue tells.
+  // wrk's clients wait for each response, so requests don't pile up, and gunicorn's listen queue is the
+  // only sign of overload.
   tier.spawn(['wrk', '-t1', '-c12', '-d120s', '--timeout', '30s', '-H', 'x-ledger-id: 1', tier.site])
   await site.untilDoctorSays('concurrency')
 })
 
-/** A balancer, and a host for each command. Prints each change of the wanted number. */
+/** A load balancer and one host per command. Prints every change of the desired replica count. */
 class Site {
   readonly tier: Tier
   readonly #name: string
@@ -87,7 +90,10 @@ class Site {
     return wanted
   }
 
-  /** Waits until a good number has stayed for so long, and as many replicas take requests. */
+  /**
+   * Waits until the desired replica count satisfies `isGood`, has stayed the same for `seconds`, and
+   * equals the number of servers in rotation. Returns that count.
+   */
   async untilSteady(isGood: (number: number) => boolean, seconds = STEADY_SECONDS): Promise<number> {
     let since = { number: -1, atMs: 0 }
     const isSteady = async () => {

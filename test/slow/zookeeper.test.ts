@@ -1,4 +1,7 @@
-/** The provider `zookeeper` with a real ZooKeeper. All nodes are written by its own client. */
+/**
+ * Tests the `zookeeper` provider against a real ZooKeeper. All nodes are written with ZooKeeper's own
+ * client.
+ */
 import { createHash } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -62,7 +65,8 @@ test('a node in a chroot is followed before it exists, through many changes, and
     refused: ['"lock" does not contain an address such as 10.0.0.1:3000'],
   })
 
-  // Prometheus lost changes when nodes came and went quickly.
+  // Create and delete a node in quick succession, because Prometheus used to miss changes in that
+  // situation.
   const churn = Array.from({ length: 200 }, () => [
     `create /prod/web/m ${B}`,
     `set /prod/web/m ${C}`,

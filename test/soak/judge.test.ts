@@ -42,7 +42,7 @@ const DEPLOY: Act = {
   status: 0,
 }
 const UPGRADE: Act = { ...DEPLOY, kind: 'upgrade' }
-/** The least work that the judge demands. */
+/** The minimum that the judge requires of a soak: one successful deploy and one successful upgrade. */
 const WORK = [DEPLOY, UPGRADE]
 const usageOf = (...sizes: number[]) =>
   HOSTS.flatMap(({ name }) =>
@@ -50,7 +50,7 @@ const usageOf = (...sizes: number[]) =>
   )
 const EDIT: Edit = { kind: 'rename-database', startMs: 0, endMs: 1, status: 0, refusals: [] }
 const ROWS = Array.from({ length: 1_200 }, (_, index) => index)
-/** Enough for 20 minutes. */
+/** A ledger with enough writes and edits for a soak of 20 minutes. */
 const LEDGER: Ledger = {
   writes: STORES.flatMap(store =>
     ROWS.map(number => ({ store, number, atMs: 60_050, isConfirmed: true })),
@@ -91,7 +91,10 @@ const failure = (request: Partial<Request>, fault: Partial<Act> = {}): Partial<H
   ],
   acts: [...WORK, { kind: 'power-loss', hosts: ['web-1'], startMs: 60_050, endMs: 90_000, ...fault }],
 })
-/** A deploy fails from second 100 to 130, while this fault lasts from second 60 to 110. */
+/**
+ * Returns a history in which a deploy runs from second 100 to 130 and fails. By default, the fault
+ * lasts from second 60 to 110.
+ */
 const failedDeploy = (fault: Partial<Act>, skipped: string[] = []): Partial<History> => ({
   acts: [
     ...WORK,
@@ -103,7 +106,10 @@ const ending = (...changes: Partial<HostState>[]) => ({
   after: HOSTS.map((host, index) => ({ ...host, ...changes[index] })),
 })
 
-/** Visitors come for the minutes 1 to 3, and the scheduled service starts at these seconds. */
+/**
+ * Returns a history in which clients send requests throughout minutes 1 to 3, and the scheduled service
+ * starts at the given seconds.
+ */
 const runsAt = (...seconds: number[]): Partial<History> => ({
   monotonicZeroMs: 0,
   requests: [REQUEST, { ...REQUEST, method: 'GET', startMs: 270_000 }],
@@ -256,7 +262,10 @@ const withEdit = (kind: Edit['kind'], change: Partial<Edit>) => ({
 })
 const REFUSED = { status: 2, refusals: ['volume-left'] }
 
-/** Judges 20 minutes. The data's host has lost its power at the time of each write. */
+/**
+ * Returns the violations of a 20-minute soak with this change to its ledger. Every write happens at the
+ * moment when the host with the data loses power.
+ */
 function violationsOf(change: Partial<Ledger>): string[] {
   const acts = [...(failure({}).acts ?? []), { ...DEPLOY }, { ...DEPLOY }]
   const requests = Array(12_000).fill(REQUEST)

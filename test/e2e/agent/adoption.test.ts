@@ -1,4 +1,7 @@
-/** An agent that comes back to a running HAProxy and finds other files than it left: nothing of that costs a request. */
+/**
+ * A restarted agent finds HAProxy still running, but the files that the previous agent left have
+ * changed. No request may be lost because of that.
+ */
 // @module-tag slow
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -36,7 +39,8 @@ test('no request is lost when balancer.config changes, the state directory is lo
   const { haproxy } = (await lb.status()).balancer ?? {}
   const load = loadOn(tier)
   for (const change of ['config', 'state', 'run'] as const) {
-    // Waits for the reload that the change before needs. HAProxy dies if it loses its directory in the middle of one.
+    // Wait for the reload that the previous change requires, because HAProxy dies if it loses its
+    // directory during a reload.
     await apiRequest(join(lb.directory, 'a.sock'), 'POST /v1/apply')
     await lb.process.end('SIGKILL')
     if (change !== 'config')
@@ -49,7 +53,7 @@ test('no request is lost when balancer.config changes, the state directory is lo
     )
     const found = await eventually(
       async () => (await lb.status()).balancer?.haproxy,
-      now => now?.state === 'ready', // its sockets and its file may have to be made again first
+      now => now?.state === 'ready', // its sockets and configuration file may have to be recreated first
     )
     expect(found?.pid).toBe(haproxy?.pid)
   }

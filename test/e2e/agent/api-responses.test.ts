@@ -1,4 +1,4 @@
-/** Sends each request of the API to real agents, and compares the responses with their schemas. */
+/** Sends every API request to real agents, and checks the responses against their schemas. */
 // @module-tag slow
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -35,7 +35,10 @@ for (const [endpoint, route] of Object.entries(ALL_ROUTES))
   schemas.set(endpoint, await loadResponseSchema(route))
 const checked = new Set<string>()
 
-/** Parsing drops the fields that the schema does not know. So the response must stay the same. */
+/**
+ * Checks that `response` matches the endpoint's schema. Parsing drops unknown fields, so the parsed
+ * result must also equal the original response.
+ */
 function check<T>(endpoint: ApiEndpoint, response: T): T {
   const { data, error } = (schemas.get(endpoint) ?? expect.unreachable()).safeParse(response)
   expect.soft(error?.issues, endpoint).toBeUndefined()
@@ -47,7 +50,7 @@ function check<T>(endpoint: ApiEndpoint, response: T): T {
 const ask: typeof apiRequest = async (socket, endpoint, ...request) =>
   check(endpoint, await apiRequest(socket, endpoint, ...request))
 
-/** Reads a stream up to its first event of traffic. */
+/** Reads an event stream up to and including its first `traffic` event. */
 async function eventsOf(url: string, key: string): Promise<unknown[]> {
   const input = await open(url, { key })
   const events: unknown[] = []
@@ -62,7 +65,7 @@ async function eventsOf(url: string, key: string): Promise<unknown[]> {
   return events
 }
 
-/** Starts a balancer with a certificate, and one server. */
+/** Starts a load balancer with a certificate, and one server. */
 async function standUp(tier: Tier) {
   const [ip, pem] = [tier.ip(1), join(tier.directory, 'site.pem')]
   const newKey = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-keyout', pem]
@@ -190,7 +193,10 @@ async function read(socket: string): Promise<void> {
   await ask(socket, 'GET /v1/history', { at: Date.now() })
 }
 
-/** A shared address needs a network of its own. */
+/**
+ * Tests the endpoints for virtual IPs in a separate cluster, because a virtual IP needs its own
+ * network.
+ */
 async function shareAddress(): Promise<void> {
   await using tier = await AddressTier.lay({ balancers: 1 })
   const { name, agent } = tier.addBalancer()
@@ -265,7 +271,7 @@ test('real agents answer each request with the fields of its schema, and with no
   await shareAddress()
   await using tier = await Tier.open()
   const { lb, web } = await standUp(tier)
-  // The changes come first, so that the later responses have something to tell.
+  // Make the changes first, so that the later responses have something to report.
   await restart(web, lb)
   await deployApplication(lb)
   await useBackups(lb, tier.ip(1))

@@ -1,4 +1,4 @@
-/** The agent's files as a crash, a full disk or a wrong path leaves them. */
+/** Tests an agent whose files were damaged by a crash, a full disk or a wrong path. */
 // @module-tag slow
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

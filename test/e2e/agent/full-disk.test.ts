@@ -5,7 +5,7 @@ import { get } from '../../../src/sandbox/drivers/get.ts'
 import { Tier } from '../../harness/tier.ts'
 import { eventually, until } from '../../harness/wait.ts'
 
-/** Logs 20 kB for each request, and answers 500 if that fails. */
+/** An application that logs 20 kB for each request, and responds with 500 if it can't write the log. */
 const APP = `require('http').createServer((q, a) => {
   try { require('fs').writeFileSync(1, ('x'.repeat(999) + '\\n').repeat(20)) } catch { a.statusCode = 500 }
   a.end()
@@ -34,7 +34,8 @@ test('a service can write its log on a full disk, and doctor and status name the
 
   for (let count = 0; count < 20; count++)
     expect((await get(`http://${tier.ip(1)}:3000/`)).status).toBe(200)
-  // Far more than the reserve fits, because the oldest lines give their space.
+  // The service can log far more than the reserved space, because the oldest lines are deleted to make
+  // room.
   for (let count = 0; count < 140; count++)
     await eventually(
       () => get(`http://${tier.ip(1)}:3000/`),

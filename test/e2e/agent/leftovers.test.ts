@@ -6,14 +6,14 @@ import { eventually } from '../../harness/wait.ts'
 
 const ALONE = resolve(import.meta.dirname, '../../../scripts/alone.sh')
 
-/** Processes with `mark` in their environment. */
+/** Returns the PIDs of the processes that have `mark` in their environment. */
 function marked(mark: string): string[] {
   return readdirSync('/proc').filter(pid => {
     if (!/^\d+$/.test(pid)) return false
     try {
       return readFileSync(`/proc/${pid}/environ`, 'latin1').includes(mark)
     } catch {
-      return false // it ended between the two looks
+      return false // The process exited after `/proc` was listed.
     }
   })
 }

@@ -1,4 +1,4 @@
-/** Starts that are interrupted, ends that leave something behind, and configurations that cannot work. */
+/** Tests interrupted starts, shutdowns that leave processes running, and invalid configurations. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -20,13 +20,19 @@ import {
 } from '../../harness/tier.ts'
 import { eventually, until } from '../../harness/wait.ts'
 
-/** Prints its pid into `pids`, and does not end when it is asked to. */
+/**
+ * Returns a command that appends its PID to the file `pids`. On SIGTERM, it appends "asked" and keeps
+ * running.
+ */
 const stubborn = (pids: string) => [
   'sh',
   '-c',
   `trap 'echo asked >> ${pids}' TERM; echo $$ >> ${pids}; while :; do sleep 0.05; done`,
 ]
-/** Starts an agent whose start does not end: its service runs, and it waits for a HAProxy that hangs. */
+/**
+ * Starts an agent that never finishes starting. Its service runs, but the agent keeps waiting for an
+ * HAProxy that hangs.
+ */
 async function startsFor(tier: Tier, services: object, pids: string): Promise<TierAgent> {
   const haproxy = join(tier.directory, 'hanging-haproxy')
   const script = `case " $* " in *" -db "*) exec sleep 3600 ;; esac; exec ${programPath('haproxy')} "$@"`
@@ -46,7 +52,7 @@ test.concurrent('a signal ends an agent that is still starting, a second one hur
   const pids = join(tier.directory, 'pids')
   const services = { slow: { command: stubborn(pids), stop: { timeout: '30s' } } }
   const agent = await startsFor(tier, services, pids)
-  await tier.signal('a', 'HUP') // no reason to end
+  await tier.signal('a', 'HUP') // SIGHUP must not stop the agent.
   await tier.signal('a', 'TERM')
   await eventually(
     () => linesOf(pids),
@@ -67,7 +73,7 @@ test.concurrent('with stop_timeout, an agent ends in time although its service d
     () => agent.status(),
     ({ services: [slow] }) => slow?.state === 'ready',
   )
-  await until(() => linesOf(pids).length === 1) // the service has its trap
+  await until(() => linesOf(pids).length === 1) // The service has installed its signal handler.
   await tier.signal('a', 'TERM')
   expect(await agent.process.exited).toBe(0)
   expect(linesOf(pids)).toContain('asked')
@@ -136,7 +142,7 @@ test.concurrent('a second agent with the same run directory touches neither HAPr
   expect(await ask(tier.site)).toBe('web-2')
 })
 
-/** The sample application as some service of pool `web` on some port. */
+/** Returns the settings of a service that runs the sample application on `port`, in the pool `web`. */
 const webOn = (tier: Tier, host: number, port: number, tag: string) => {
   const ip = tier.ip(host)
   const env = {

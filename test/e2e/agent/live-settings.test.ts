@@ -1,4 +1,4 @@
-/** Settings that a running agent takes over, and those that stay as they are until a restart. */
+/** Tests which settings a running agent applies, and which settings only change after a restart. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execFile } from 'node:child_process'

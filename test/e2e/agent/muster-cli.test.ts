@@ -1,4 +1,6 @@
-/** The commands as people type them, each a process of its own, against a real Serf agent. */
+/**
+ * Runs the commands as a user would type them, each in a separate process, against a real Serf agent.
+ */
 import { execFile, spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

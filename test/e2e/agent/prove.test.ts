@@ -1,4 +1,6 @@
-/** `muster prove` as people run it: around a command, on a site that keeps its requests, and on sites that do not. */
+/**
+ * Runs `muster prove` around a command, as a user would, against sites that do and don't lose requests.
+ */
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, request, type Server } from 'node:http'
@@ -35,7 +37,10 @@ afterAll(async () => {
 
 const ledger = () => join(directory, 'executed')
 
-/** The text of both streams; a program's own words and ours. */
+/**
+ * Runs `muster prove`. The `output` combines stdout and stderr, and includes what the wrapped command
+ * printed.
+ */
 async function prove(...args: string[]): Promise<{ code: number | null; output: string }> {
   const run = new TestProcess([process.execPath, MUSTER, 'prove', ...args])
   const code = await run.exited
@@ -48,11 +53,17 @@ async function prove(...args: string[]): Promise<{ code: number | null; output: 
 
 type Meddle = (nth: number, method: string) => 'lose' | 'double' | 'pass'
 
-/** A proxy in front of the application that does not do its work. */
+/**
+ * Starts a faulty proxy in front of the application. `meddle` decides whether each request is dropped,
+ * sent twice or passed on.
+ */
 async function proxy(port: number, meddle: Meddle): Promise<Server> {
   let nth = 0
   const server = createServer((asked, response) => {
-    /** Only the last run gives the response, so the ledger has both runs by then. */
+    /**
+     * If `isTwice` is true, only the second execution's response is returned, so the ledger already
+     * lists both executions when the client gets it.
+     */
     const forward = (isTwice: boolean) => {
       const { method, headers, url } = asked
       const sent = request({ host: IP, port: 3000, method, path: url, headers, agent: false }, got => {
@@ -145,7 +156,7 @@ test('muster prove counts requests in flight at an announced kill as unknown', a
   }
   expect(total.unknown).toBeGreaterThan(0)
   expect(total.unknown).toBeLessThanOrEqual(total.atKills)
-  expect(total.lost).toBeGreaterThan(0) // those of before the kill began
+  expect(total.lost).toBeGreaterThan(0) // Requests that were cut off before the kill began still count as lost.
 })
 
 test('muster prove fails when its command fails, and does not run it when the site does not answer', async () => {

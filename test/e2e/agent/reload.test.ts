@@ -72,7 +72,7 @@ test("SIGHUP reads the user's template again, and a wrong template or configurat
 
 test('a balancer serves the loopback port of its own host, and drains it before a restart', async () => {
   await using tier = await Tier.open()
-  const ip = tier.ip(9) // the cluster has another loopback address
+  const ip = tier.ip(9) // The cluster gossips on a different loopback address.
   const script = `http.createServer((_, r) => setTimeout(() => r.end(), 300)).listen(process.env.PORT, '${ip}')`
   const web = { command: [process.execPath, '-e', script], port: 'auto', pool: 'web', ip }
   const host = tier.balancer({}, { services: { web } }, LONG_TIMEOUT_CHECK)

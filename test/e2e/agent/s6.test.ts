@@ -1,6 +1,6 @@
 /**
- * The same service directories run under Debian's s6 and under Muster, with the same outcomes. If
- * an outcome differs, `differs` tells why.
+ * Runs the same service directories under Debian's s6 and under Muster, and expects the same outcomes.
+ * Where an outcome differs, the `differs` field explains why.
  */
 import { chmodSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -11,32 +11,41 @@ import { eventually } from '../../harness/wait.ts'
 
 interface Directory {
   readonly name: string
-  /** The end of the test's title. */
+  /** The rest of the test's title, after "a service directory". */
   readonly does: string
-  /** Files by their names. `run` and `finish` are executable and write what happens into `events`. */
+  /**
+   * The contents of each file, by file name. The `run` and `finish` scripts are executable, and log
+   * what happens to the file `events`.
+   */
   readonly files: Readonly<Record<string, string>>
-  /** Links by their names, with their targets. */
+  /** The target of each symlink, by link name. */
   readonly links?: Readonly<Record<string, string>>
-  /** Files that lack the mode `+x`, although they need it. */
+  /** Scripts that are deliberately created without execute permission. */
   readonly notExecutable?: readonly string[]
-  /** The lines of `events` when the supervisor has ended. */
+  /** The expected lines of the file `events` after the supervisor has exited. */
   readonly events: readonly string[]
-  /** The number of these events that come before the supervisor is stopped. Default: all. */
+  /** How many of the `events` happen before the supervisor is stopped. Defaults to all of them. */
   readonly before?: number
-  /** The lines of `events` under s6, if Muster differs, and the reason. */
+  /**
+   * Set if s6 behaves differently from Muster: the events that are expected under s6, and the reason
+   * for the difference.
+   */
   readonly differs?: { readonly s6: readonly string[]; readonly because: string }
-  /** Whether the service is ready after these events. Default: not compared. */
+  /**
+   * Whether the service should be ready before the supervisor is stopped. If omitted, readiness isn't
+   * checked.
+   */
   readonly isReady?: boolean
 }
 
 const say = (text: string) => `echo "${text}" >>events\n`
 const SH = '#!/bin/sh\n'
 const WAIT = 'exec sleep 1000\n'
-/** Waits until a signal comes. Its trap can run at once. */
+/** Shell code that waits for a signal in short sleeps, so that the shell can run its trap promptly. */
 const LOOP = 'while :; do sleep 0.05; done\n'
-/** Waits if this is the second run. */
+/** Shell code that blocks on the service's second run. */
 const SECOND_WAITS = `[ "$(grep -c run events)" -lt 2 ] || ${WAIT}`
-/** Waits if this is the third run. */
+/** Shell code that blocks on the service's third run. */
 const THIRD_WAITS = `[ "$(grep -c run events)" -lt 3 ] || ${WAIT}`
 
 const DIRECTORIES: readonly Directory[] = [
@@ -103,7 +112,7 @@ const DIRECTORIES: readonly Directory[] = [
     files: {
       run: `${SH}${say('run')}${SECOND_WAITS}exit 1`,
       finish: `${SH}${say('finish')}${WAIT}`,
-      'timeout-finish': '2000\n', // on a busy machine, a shell needs time for its first line
+      'timeout-finish': '2000\n', // On a busy machine, the shell needs time to run its first line.
     },
     events: ['run', 'finish', 'run', 'finish'],
     before: 3,
@@ -141,7 +150,8 @@ const DIRECTORIES: readonly Directory[] = [
     isReady: true,
   },
   {
-    // Only a whole line or nothing: s6-supervise 2.11.3 hangs after a part of a line.
+    // This service writes nothing rather than a partial line, because s6-supervise 2.11.3 hangs after a
+    // partial line.
     name: 'unready',
     does: 'runs on without being ready if it writes no line to notification-fd',
     files: { run: `${SH}${say('run')}${WAIT}`, 'notification-fd': '5\n' },
@@ -386,13 +396,14 @@ trap '${say('main').trim()}; sleep 0.3; kill -9 $!; exit' TERM\n${say('run')}${L
 
 const EXECUTABLE = ['run', 'finish', 'log/run', 'data/start']
 /**
- * Works like the program of s6-overlay: it changes nothing if S6_KEEP_ENV is set. Else it needs
- * files that only the init of s6-overlay writes.
+ * A stand-in for s6-overlay's `with-contenv`. Like the original, it runs the command unchanged if
+ * `S6_KEEP_ENV` is set. Otherwise, the original needs files that only s6-overlay's init writes, so the
+ * stand-in fails.
  */
 const WITH_CONTENV = `${SH}[ "\${S6_KEEP_ENV:-0}" != 0 ] && exec "$@"\n`
 
 let tier: Tier
-/** The names of the services that were ready before the stop. */
+/** For each supervisor, the names of the services that were ready before it was stopped. */
 const ready: Record<string, readonly string[]> = {}
 
 beforeAll(async () => {
@@ -453,7 +464,10 @@ const expectedUnder = (supervisor: string, { events, differs }: Directory) =>
 const eventsOf = (supervisor: string, { name }: Directory) =>
   linesOf(join(tier.directory, supervisor, name, 'events'))
 
-/** True if everything has happened that comes before the stop. */
+/**
+ * Returns true once the service has logged all the events that are expected before the supervisor is
+ * stopped.
+ */
 function hasBegun(supervisor: string, directory: Directory): boolean {
   const { before = expectedUnder(supervisor, directory).length } = directory
   return eventsOf(supervisor, directory).length >= before

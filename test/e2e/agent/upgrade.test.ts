@@ -1,4 +1,7 @@
-/** Whatever is restarted or replaced while clients go on: no request is lost, none runs twice, children keep their pids. */
+/**
+ * Restarts or replaces components while clients keep sending requests. No request may be lost or run
+ * twice, and the agents' child processes must keep their PIDs.
+ */
 import { execFileSync } from 'node:child_process'
 import {
   appendFileSync,
@@ -31,7 +34,10 @@ const NAMES = ['web-2', 'web-3']
 const RATES = { close: 15, 'keep-alive': 15, post: 30, websocket: 10 }
 const LOCAL = { profile: 'local' }
 
-/** No kill is declared to the ledger: nothing that is done here excuses a request. */
+/**
+ * Expects that no request was lost or run twice. No kill is declared to the ledger, because nothing
+ * that these tests do is an excuse for a failed request.
+ */
 async function expectNothingLost(tier: Tier, load: Load): Promise<void> {
   const { lost, doubled, unknown, failures, posts } = await verdictOn(tier, load)
   expect({ lost, doubled, unknown, failures: failures.slice(0, 5) }).toEqual({
@@ -54,7 +60,7 @@ interface Running {
   readonly pids: readonly number[]
 }
 
-/** The pids of HAProxy and of both web servers. */
+/** Returns the PIDs of HAProxy and of both web servers. */
 async function pidsOf([lb, ...backends]: readonly TierAgent[]): Promise<number[]> {
   const haproxy = (await lb?.status())?.balancer?.haproxy.pid ?? 0
   const services = await Promise.all(
@@ -70,7 +76,10 @@ async function standUp(tier: Tier, more: MusterConfig = siteOf(tier)): Promise<R
   return { agents, pids: await pidsOf(agents) }
 }
 
-/** Waits until all agents answer, with this pool. @param before pids of agents that are to be gone */
+/**
+ * Waits until every agent responds and both web servers are in rotation again.
+ * @param before The PIDs of the old agents, which must have been replaced by then.
+ */
 async function untilBack(agents: readonly TierAgent[], before: readonly number[] = []): Promise<void> {
   for (const agent of agents)
     await eventually(
@@ -139,7 +148,7 @@ test("HAProxy's program is replaced under load by the same master process, and a
   copyFileSync(good, `${program}.new`)
   appendFileSync(`${program}.new`, 'a newer one')
   renameSync(`${program}.new`, program)
-  await eventually(fileOf, file => file === statSync(program).ino) // the agent reloads by itself
+  await eventually(fileOf, file => file === statSync(program).ino) // The agent reloads HAProxy by itself.
   expect(await tier.ask(lb, 'apply', '--reload')).toMatch(/^applied with a hitless reload in \d+ ms/m)
   expect(await pidsOf(agents)).toEqual(pids)
   await load.untilServed('web-2')
@@ -210,7 +219,8 @@ test('agents that s6 takes over and restarts adopt what runs, and a stop by s6 d
   const killed = await agentPids()
   for (const agent of agents) {
     await tier.exec(programPath('s6-svc'), '-wR', '-r', directoryOf(agent.name))
-    expect(killed).not.toContain((await agent.status()).pid) // it answers, because it has told s6 so
+    // No wait is needed, because the agent has told s6 that it is ready.
+    expect(killed).not.toContain((await agent.status()).pid)
   }
   await untilBack(agents, killed)
   expect(await pidsOf(agents)).toEqual(pids)
@@ -298,7 +308,8 @@ test('the systemd unit is valid, and restarting the agent as it says loses nothi
   await tier.signal('web-2', 'TERM') // systemctl restart
   expect(await first.process.exited).toBe(0)
   const left = tier.run('left', ['kill', '-0', String(pids[1])])
-  expect(await left.exited).not.toBe(0) // nothing is left in the unit's group
+  // The service was stopped too, so no process is left in the unit's control group.
+  expect(await left.exited).not.toBe(0)
   const next = tier.backend('web-2', 2, { cluster: LOCAL })
   await untilBack([lb, next])
   await tier.signal('lb', 'HUP') // systemctl reload
@@ -310,7 +321,7 @@ test('the systemd unit is valid, and restarting the agent as it says loses nothi
   await expectNothingLost(tier, load)
 })
 
-/** A certificate of its own each time, with the key behind it. */
+/** Writes a new self-signed certificate, followed by its key, to the file `pem`. */
 function makeCertificate(pem: string): void {
   const [key, crt] = [`${pem}.key`, `${pem}.crt`]
   const what = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-subj', '/CN=site']
@@ -324,7 +335,7 @@ function makeCertificate(pem: string): void {
   writeFileSync(pem, readFileSync(crt, 'utf8') + readFileSync(key, 'utf8'))
 }
 
-/** The fingerprint of the certificate that a new connection is shown. */
+/** Returns the fingerprint of the certificate that is served to a new connection. */
 function servedBy(tier: Tier): Promise<string> {
   return new Promise((done, fail) => {
     const socket = connect({ host: tier.ip(1), port: 8443, rejectUnauthorized: false }, () => {

@@ -1,4 +1,7 @@
-/** The counters say what visitors got. Each test compares them with the visitors' own count. */
+/**
+ * Checks that the counters match what clients received. Each test compares them with a count on the
+ * client side.
+ */
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
@@ -9,7 +12,10 @@ import { eventually } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 import { curl, STATUS } from '../../support/drivers/site.ts'
 
-/** Answers `/early/STATUS` without reading the upload, and closes the connection on `/close`. */
+/**
+ * An application that responds to `/early/STATUS` without reading the upload. A request for `/close`
+ * closes the connections that it left open.
+ */
 const APPLICATION = `
 import { createServer } from 'node:net'
 const open = []
@@ -37,7 +43,10 @@ function open(tier: Tier, localAddress = '127.0.8.1'): Socket {
   return connect({ host: tier.ip(1), port: tier.ports.site, localAddress }).on('error', () => undefined)
 }
 
-/** Sends a request, and keeps its connection open. @returns the first bytes of the response */
+/**
+ * Sends a request, and keeps its connection open.
+ * @returns The first bytes of the response.
+ */
 async function send(tier: Tier, target: string, bodyBytes = 0): Promise<string> {
   const socket = open(tier)
   socket.write(`${target} HTTP/1.1\r\nhost: shop.test\r\ncontent-length: ${bodyBytes}\r\n\r\n`)
@@ -52,7 +61,10 @@ const historyOf = async ({ socket }: TierAgent) =>
 const failuresOf = ({ socket }: TierAgent) => apiRequest(socket, 'GET /v1/failures', { range: '10m' })
 const metricsOf = ({ socket }: TierAgent) => curl('--unix-socket', socket, 'http://agent/metrics')
 
-/** Sends one good request, and waits until all requests up to it are counted. */
+/**
+ * Sends two successful requests, one after the other, and waits for each to be counted. By then, all
+ * earlier requests have been counted too.
+ */
 async function untilCounted(tier: Tier, lb: TierAgent): Promise<void> {
   for (let round = 0; round < 2; round++) {
     const before = (await historyOf(lb)).times?.responses ?? 0

@@ -1,4 +1,4 @@
-/** The event log of a real agent, which is killed in between. */
+/** Tests the event log of a real agent that is killed and restarted. */
 import { execFile } from 'node:child_process'
 import { appendFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -18,7 +18,7 @@ import { eventually } from '../../harness/wait.ts'
 
 const run = promisify(execFile)
 
-/** Runs `muster history`. @returns its output and its exit code */
+/** Runs `muster history`, and returns its output and exit code. */
 async function history(
   agent: TierAgent,
   ...args: string[]
@@ -58,7 +58,7 @@ test.concurrent('an agent that was killed and restarted shows the earlier histor
   appendFileSync(
     join(segments, readdirSync(segments).sort().at(-1) as string),
     '0badc0de {"index":7,"at',
-  ) // as if in the middle of a write
+  ) // Simulates a kill in the middle of a write.
 
   const second = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   await untilReady(second, ['web-2'])

@@ -1,4 +1,7 @@
-/** Requests that hang, time out or crash servers, and greedy visitors: `muster doctor` names each, with its setting. */
+/**
+ * Checks that `muster doctor` reports requests that hang, time out or crash servers, and clients that
+ * hold too many connections, each with the relevant setting.
+ */
 import { writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
@@ -24,7 +27,9 @@ createServer(({ url }, response) => {
   else if (url !== '/hang') response.end()
 }).listen(process.env.PORT, process.env.HOST)`
 
-/** Answers each call at once, with the gRPC status that its path names. */
+/**
+ * An application that responds to each call immediately, with a gRPC status that depends on the path.
+ */
 const GRPC_APPLICATION = `
 import { createServer } from 'node:http2'
 createServer().on('stream', (stream, headers) => {
@@ -47,7 +52,7 @@ async function siteOf(
   return lb
 }
 
-/** Repeats `act` until `muster doctor` has a sentence that fits. */
+/** Repeats `act` until one of the alerts that `muster doctor` shows matches `sentence`. */
 function untilDoctorSays(
   lb: TierAgent,
   sentence: RegExp,
@@ -60,12 +65,15 @@ function untilDoctorSays(
   return eventually(sentences, all => all.some(text => sentence.test(text)))
 }
 
-/** Sends a request from each of four addresses. */
+/** Sends a request from each of four client addresses. */
 function fromVisitors(...args: string[]) {
   return Promise.all([1, 2, 3, 4].map(last => curl('--interface', `127.0.7.${last}`, ...args)))
 }
 
-/** Repeats `act` until the status is this one. @returns the alert of the headline */
+/**
+ * Repeats `act` until the site has the given status.
+ * @returns The alert that the status summary leads with.
+ */
 async function untilStatus(lb: TierAgent, status: Status, act: () => Promise<unknown>) {
   const { summary } = await eventually(
     () => act().then(() => apiRequest(lb.socket, 'GET /v1/summary')),
@@ -102,7 +110,7 @@ test.concurrent('doctor names timeouts.server, an unlisted proxy, and the addres
     lb,
     /^POST \/hang got no response within 2 s.*balancer\.pools\.web\.timeouts\.server$/,
   )
-  // HAProxy 3.0 logs a cut stream just as one whose client has left.
+  // HAProxy 3.0 logs a stream that timed out in the same way as a stream whose client disconnected.
   if (!(await findHaproxy()).version.startsWith('3.0'))
     await untilDoctorSays(
       lb,
@@ -153,7 +161,7 @@ test.concurrent('gRPC calls that fail by the fault of the server are an outage, 
   const lb = await siteOf(tier, 1, { pools: { web: { protocol: 'h2' } } }, GRPC_APPLICATION)
   const call = (method: string) =>
     fromVisitors('--http2-prior-knowledge', '--data', 'x', `${tier.site}shop.Cart/${method}`)
-  await call('Find') // NOT_FOUND is a response
+  await call('Find') // NOT_FOUND is a regular response, not a failure of the server.
   const alert = await untilStatus(lb, 'outage', () => call('Add'))
   expect(alert?.description).toContain('POST /shop.Cart/Add')
   expect(alert?.description).not.toContain('Find')

@@ -24,7 +24,7 @@ test('every host has the same status, and notify tells the start and the end of 
   const lb = tier.balancer({}, { notify }, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-1', 2)
   await untilReady(lb, ['web-1'])
-  // Only the second balancer has the pool `api`, which has no server.
+  // Only the second load balancer has the pool `api`, which has no servers.
   const frontends = { http: { bind: `${tier.ip(3)}:8080`, pool: 'api' } }
   const balancer = {
     stats: false,
@@ -40,7 +40,7 @@ test('every host has the same status, and notify tells the start and the end of 
     lines => lines.some(line => new RegExp(`> outage: ${summary}$`).test(line)),
   )
   const duringMs = Date.now()
-  // A host asks the balancers, and goes on without a response that is late.
+  // Poll, because a host asks the load balancers for the status and ignores responses that arrive late.
   const untilStatus = (agent: TierAgent, wanted: RegExp) =>
     eventually(
       () => tier.ask(agent, 'status'),
@@ -174,7 +174,7 @@ test('an application that the balancer does not have is an outage, and the next 
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
-  // The balancer comes after the deploy, as one that replaces a dead one.
+  // The load balancer starts after the deploy, as if it replaced a load balancer that had failed.
   const host = tier.muster('web-2', 2, { cluster: { join: [tier.gossip(1)] } })
   const { web } = tier.services('web-2', 2) as { web: object }
   await runDeploy([host], () => ({ shop_web: { ...web, pool: 'shop_web' } }))

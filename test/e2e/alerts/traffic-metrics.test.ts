@@ -14,7 +14,7 @@ import { apiRequest } from '../../../src/cluster/api/index.ts'
 import { VERSION } from '../../../src/base/tools/index.ts'
 import { whyText } from '../../../src/cli/commands/why.ts'
 
-/** Answers after 30 ms. Paths in `/orders` get a 502. */
+/** An application that responds after 30 ms. Paths that start with `/orders` get a 502. */
 const APPLICATION = `require('node:http').createServer((request, response) => {
   if (request.url.startsWith('/orders')) response.statusCode = 502
   setTimeout(() => response.end(), 30)
@@ -30,7 +30,10 @@ function startServer(tier: Tier, cluster: object): TierAgent {
   return tier.muster('web-1', 2, { cluster: { ...cluster, join: [tier.gossip(1)] }, services: { web } })
 }
 
-/** Requests before its first sample are not counted. */
+/**
+ * Waits for the load balancer's first traffic sample, because requests before that sample aren't
+ * counted.
+ */
 async function untilCounting(balancer: TierAgent): Promise<void> {
   await untilReady(balancer, ['web-1'])
   await eventually(
@@ -55,7 +58,8 @@ test('the metrics are those of both balancers, lose nothing in a reload, and nam
   const web = startServer(tier, cluster)
   await Promise.all([untilCounting(lb), untilCounting(other)])
 
-  // Requests go on during the reload. The old worker has counted the last ones alone.
+  // Keep sending requests during the reload. The last requests before the switch are counted only by
+  // the old HAProxy worker.
   let [sent, isReloaded] = [0, false]
   const reload = apiRequest(lb.socket, 'POST /v1/apply', { reload: true }).finally(
     () => (isReloaded = true),
@@ -81,9 +85,11 @@ test('the metrics are those of both balancers, lose nothing in a reload, and nam
   expect(series).toMatchObject({ requests: sent + 7, failed: 7, times: { responses: sent } })
   expect(series.times?.medianMs).toBeGreaterThan(26)
 
-  // The second balancer has had no good response itself.
+  // The second load balancer has not served a successful response, so its response times must come from
+  // the first.
   const { traffic } = await eventually(
-    () => ask(tier.site).then(() => reportOn(other)), // the times are those of the last seconds
+    // Keep sending, because response times only cover the last few seconds.
+    () => ask(tier.site).then(() => reportOn(other)),
     moment =>
       moment.traffic?.missing === undefined && moment.traffic?.pools['web']?.times !== undefined,
   )
@@ -91,7 +97,7 @@ test('the metrics are those of both balancers, lose nothing in a reload, and nam
   expect(Object.keys(traffic?.pools ?? {})).toEqual(['web'])
   expect(traffic?.pools['web']?.times?.medianMs).toBeGreaterThan(26)
 
-  // A host without a balancer names them, too.
+  // A host that isn't a load balancer reports the failed requests too.
   const why = await eventually(
     () => apiRequest(web.socket, 'GET /v1/why', { what: 'web' }),
     report => report.failures?.[0]?.failed === 7,
@@ -140,7 +146,7 @@ test('the history outlives a killed agent, and the new agent does not count old 
   const lb = tier.startAgain('lb', 1)
   await untilReady(lb, ['web-1'])
 
-  // The failures before the new agent's start raise no alert.
+  // Failures from before the new agent started don't raise an alert.
   await eventually(
     () => lb.status(),
     ({ alerts }) => alerts?.length === 0,

@@ -1,4 +1,7 @@
-/** Injected causes on real parts: whatever is broken, the first line of `muster why` names it. */
+/**
+ * Injects faults into real components, and checks that the first line of `muster why` reports each
+ * fault.
+ */
 import { execFile } from 'node:child_process'
 import { mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
@@ -24,7 +27,7 @@ import { eventually } from '../../harness/wait.ts'
 const LOCAL = { profile: 'local' }
 
 interface Outcome {
-  /** The first line. */
+  /** The first line of the output. */
   readonly first: string
   readonly text: string
   readonly exit: number
@@ -47,8 +50,10 @@ function muster(agent: TierAgent, ...args: string[]): Promise<Outcome> {
 const why = (agent: TierAgent, ...what: string[]) => muster(agent, 'why', ...what)
 
 /**
- * Waits until the answer says so; `^` is the start of its first line. The agent is asked directly, because a new process for each question would take most
- * of the CPU time. @returns the exit status that `muster why` has then
+ * Waits until the text of `muster why` matches `sentence`, in which `^` is the start of the first line.
+ * It calls the agent's API directly, because starting a process for each poll would take most of the
+ * CPU time.
+ * @returns The exit status that `muster why` would have at that moment.
  */
 async function says(agent: TierAgent, what: string | undefined, sentence: RegExp): Promise<number> {
   const subject = what === undefined ? {} : { what }
@@ -63,7 +68,10 @@ async function says(agent: TierAgent, what: string | undefined, sentence: RegExp
   return isGone === true || alerts.some(isFault) ? 1 : 0
 }
 
-/** Answers what its file says, `500 database gone`; `/users` has a response of its own, `/slow` takes 15 s. Works until it is killed. */
+/**
+ * An application that responds with the status and body in the file `$MODE`, such as
+ * `500 database gone`. `/users` always gets a 500, and `/slow` takes 15 s. It runs until it is killed.
+ */
 const APP = `
 const { readFileSync } = require('node:fs')
 require('node:http').createServer((asked, answer) => {
@@ -75,7 +83,10 @@ require('node:http').createServer((asked, answer) => {
 process.on('SIGTERM', () => process.exit(0))
 `
 
-/** Sets what the application of a name answers from now on. @returns the file that says it */
+/**
+ * Sets the status and body with which the application called `name` responds from now on.
+ * @returns The path of the file that holds the response.
+ */
 function mode(tier: Tier, name: string, response: string): string {
   const path = join(tier.directory, `${name}.mode`)
   writeFileSync(`${path}.new`, response)
@@ -88,7 +99,7 @@ function app(tier: Tier, name: string, host: number) {
   return tier.run(`${name}-app`, [process.execPath, '-e', APP], env, host)
 }
 
-/** A plain `serf agent`, and the application beside it. */
+/** Starts a plain `serf agent`, and the application on the same host. */
 async function plain(
   tier: Tier,
   name: string,
@@ -100,7 +111,7 @@ async function plain(
   return { app: part, ...(await tier.serf(name, host, flags)) }
 }
 
-/** A line to HAProxy's socket, as an operator types it. */
+/** Sends a command to HAProxy's socket, as an operator would, and returns the response. */
 function poke(balancer: TierAgent, line: string): Promise<string> {
   return new Promise((done, fail) => {
     const socket = connect(join(balancer.directory, 'r/haproxy.sock'), () => socket.end(`${line}\n`))
@@ -116,7 +127,7 @@ function balancer(tier: Tier, pools: object, more: object = {}): TierAgent {
   return tier.balancer(LOCAL, { balancer: { stats: `${tier.ip(1)}:1936`, frontends, pools, ...more } })
 }
 
-/** Runs a line where the tier's agents run. */
+/** Runs a shell command in the environment in which the tier's agents run. */
 async function onHost(tier: Tier, line: string): Promise<void> {
   expect(await tier.run('line', ['sh', '-c', line]).exited).toBe(0)
 }
@@ -299,7 +310,10 @@ test.concurrent('muster why says that somebody has changed a server in HAProxy b
   expect(await says(lb, 'web/lb', restored)).toBe(0)
 })
 
-/** An agent of ours whose service is the application, or something else. */
+/**
+ * Starts a Muster agent that runs the application as its service `app`. The settings in `service`
+ * override the defaults.
+ */
 function own(
   tier: Tier,
   name: string,
@@ -319,7 +333,8 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
-  // Outlier detection would replace the frozen process of a6, maybe before the test has seen it.
+  // Turn off outlier detection, because it could replace the frozen process on a6 before the test has
+  // seen it.
   const lb = balancer(tier, { web: { ...CHECK, outliers: false } })
   await untilBalances(lb)
   const dying = ['sh', '-c', 'echo Error: no database; echo Node.js v20; exit 3']
@@ -452,7 +467,10 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
   expect(new Set(await slow)).toEqual(new Set(['at last']))
 })
 
-/** Has each setting whose lack is an alert. */
+/**
+ * Returns a template that raises no alerts, because it has every setting that Muster warns about if it
+ * is missing.
+ */
 function soundTemplate(tier: Tier, line: string): string {
   const settings = [
     'option redispatch 1',
@@ -470,7 +488,8 @@ test.concurrent('muster why explains trouble with the template, configuration, H
   writeFileSync(path, soundTemplate(tier, 'balance roundrobin'))
   const state = join(tier.directory, 'lb/s')
   mkdirSync(state, { recursive: true })
-  await onHost(tier, `mount -t tmpfs -o size=512k tmpfs ${state}`) // seen by this tier alone, and gone with it
+  // The mount is only visible to this tier, and disappears with it.
+  await onHost(tier, `mount -t tmpfs -o size=512k tmpfs ${state}`)
   const lb = tier.balancer(LOCAL, { balancer: { template: path, pools: { web: {} } } })
   await untilBalances(lb)
   await plain(tier, 'm1', 11)
@@ -516,7 +535,8 @@ test.concurrent('muster why explains trouble with the template, configuration, H
   }
   await eventually(
     async () => {
-      await apiRequest(socket, 'POST /v1/apply') // each is on record, until the last block of the disk is full
+      // Each apply is written to the event log, which eventually fills its last disk block.
+      await apiRequest(socket, 'POST /v1/apply')
       return codesNow()
     },
     codes => codes.includes('event-log'),
@@ -539,7 +559,8 @@ test.concurrent('muster why explains trouble with the template, configuration, H
     () => why(lb),
     ({ exit }) => exit === 0,
   )
-  expect(thawed.text).not.toContain('was not applied') // the silence said nothing about the configuration
+  // An unresponsive HAProxy must not be reported as a configuration error.
+  expect(thawed.text).not.toContain('was not applied')
 })
 
 test.concurrent('muster why explains a node that finds nobody to join, a cluster without a balancer, and a name that two nodes have', {
@@ -562,7 +583,8 @@ test.concurrent('muster why explains a node that finds nobody to join, a cluster
     await says(alone, 'app', /^app gets no traffic: no load balancer is alive in the cluster/),
   ).toBe(1)
   await tier.serf('m2', 2, tier.joinQuickly())
-  const join1 = { cluster: { ...LOCAL, join: [tier.gossip(11)] } } // so a1 is sure to hear the second twin
+  // Join through a1, so that a1 is sure to see the second twin.
+  const join1 = { cluster: { ...LOCAL, join: [tier.gossip(11)] } }
   await tier.serf('twin', 3, tier.joinQuickly())
   const loser = tier.muster('twin-2', 4, { ...join1, node: { name: 'twin' } })
   expect(
@@ -603,7 +625,8 @@ test.concurrent('muster why tells a balancer that is cut off from members that f
     ),
   ).toBe(1)
   await tier.signal('local', 'INT')
-  // The other hosts cannot reach it, so on a busy machine it fails before it has left.
+  // The other hosts can't reach this member, so on a busy machine it may be marked as failed before it
+  // has left.
   const forceLeave = async () => {
     await tier.ask(lb, 'force-leave', 'local')
     return (await lb.status()).members.left

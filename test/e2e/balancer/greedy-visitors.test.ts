@@ -1,4 +1,7 @@
-/** A visitor who blocks all workers of an application loses his requests, and `muster status` names him. */
+/**
+ * Checks that a client that blocks all of an application's workers has its requests aborted, and that
+ * `muster status` reports the client.
+ */
 import { once, setMaxListeners } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { get } from 'node:http'
@@ -10,7 +13,7 @@ import { curl, STATUS } from '../../support/drivers/site.ts'
 import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../harness/tier.ts'
 import { until } from '../../harness/wait.ts'
 
-/** Works on three requests at a time, as gunicorn with three sync workers does. */
+/** An application that handles three requests at a time, like gunicorn with three sync workers. */
 const APPLICATION = `
 import { appendFileSync } from 'node:fs'
 import { createServer } from 'node:http'
@@ -30,7 +33,7 @@ createServer((...both) => work(backlog.push(both))).listen(process.env.PORT, pro
 
 const VISITOR = '127.0.8.1'
 
-/** Each attack opens requests that never end. @returns a function that closes them */
+/** Each attack opens requests that never finish, and returns a function that closes them. */
 const ATTACKS = {
   'uploads over HTTP/2': (host: string, port: number) => {
     const createConnection = () => connect({ host, port, localAddress: VISITOR })
@@ -61,7 +64,8 @@ test.concurrent.each([
     await using tier = await Tier.open()
     tier.webapp = join(tier.directory, 'app.mjs')
     writeFileSync(tier.webapp, APPLICATION)
-    const extra = { defaults: 'timeout client 20s' } // a download that was ended lasts that long
+    // An aborted download keeps its connection until this timeout expires.
+    const extra = { defaults: 'timeout client 20s' }
     const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK, { trusted_proxies, extra })
     tier.backend('web-1', 2)
     await untilReady(lb, ['web-1'])
@@ -77,7 +81,10 @@ test.concurrent.each([
   },
 )
 
-/** Works on one request at a time, for 200 ms. A response says how many requests were before it. */
+/**
+ * An application that handles one request at a time, for 200 ms each. Each response says how many
+ * requests were queued ahead of it.
+ */
 const SLOW_APPLICATION = `
 import { createServer } from 'node:http'
 let [queue, length] = [Promise.resolve(), 0]

@@ -1,4 +1,4 @@
-/** HAProxy's program is replaced while it runs, or may open too few files. */
+/** Tests an HAProxy whose binary is replaced while it runs, or whose limit on open files is too low. */
 import { readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -13,7 +13,7 @@ import {
 import { eventually } from '../../harness/wait.ts'
 import { findHaproxy } from '../../../src/balancer/haproxy/index.ts'
 
-/** Replaces a program as dpkg does. */
+/** Replaces a program atomically, as dpkg does. */
 function install(path: string, content: Buffer | string): void {
   writeFileSync(`${path}.new`, content, { mode: 0o755 })
   renameSync(`${path}.new`, path)
@@ -45,7 +45,7 @@ test.concurrent('a new program of HAProxy takes over without a lost request, and
     eventually(running, status => status?.version === versionWith(letter))
   const load = loadOn(tier, { ratePerSecond: 20 })
 
-  install(haproxy, '') // a shell runs an empty file with success
+  install(haproxy, '') // A shell runs an empty file without an error.
   await untilStatusHas(lb, /cannot run \S+haproxy/)
   install(haproxy, programWith('b'))
   await untilRuns('b')

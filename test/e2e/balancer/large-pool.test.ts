@@ -1,4 +1,7 @@
-/** 2,000 backends: hand-made chains took 5 s for one change there, and wrote a file of 0 bytes at 3,500. */
+/**
+ * Tests a pool of 2,000 servers. At that size, handmade tool chains took 5 s to apply one change, and
+ * at 3,500 servers they wrote an empty file.
+ */
 import { execFile } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { createServer } from 'node:net'
@@ -16,7 +19,10 @@ import { settingsOf } from '../../support/balancer-settings.ts'
 
 const run = promisify(execFile)
 const COUNT = 2_000
-/** All of them are this one listener, on 127.0.64.1 to 127.0.71.250. */
+/**
+ * The port of the single listener that stands in for all servers, on the addresses 127.0.64.1 to
+ * 127.0.71.250.
+ */
 const PORT = 21_964
 
 function serverOf(at: number): WantedServer {
@@ -35,7 +41,7 @@ function readyOf(balancer: Balancer): number {
   return balancer.status().pools[0]?.servers.filter(server => server.state === 'ready').length ?? 0
 }
 
-/** Members named in the file, once for each server line. */
+/** Returns the member name of each `server` line in the HAProxy configuration at `path`. */
 function namedIn(path: string): string[] {
   const lines = readFileSync(path, 'utf8').matchAll(/^ *server slot\d+ .* # (\S+)$/gm)
   return Array.from(lines, line => line[1] ?? '')
@@ -54,7 +60,8 @@ test('2,000 servers join at once, and one that leaves then takes a few socket co
   const config = {
     ...settingsOf({
       frontends: { www: { bind: '127.0.60.1:21960', pool: 'web' } },
-      pools: { web: { check: { interval: '10s' } } }, // this process answers all checks
+      // The interval is long, because the test process responds to every health check.
+      pools: { web: { check: { interval: '10s' } } },
     }),
     configPath,
     runDir: directory,
@@ -72,7 +79,7 @@ test('2,000 servers join at once, and one that leaves then takes a few socket co
   )
   await balancer.whenIdle()
   const before = balancer.status()
-  expect(before.reloads).toBeLessThanOrEqual(2) // for more slots
+  expect(before.reloads).toBeLessThanOrEqual(2) // Reloads are only needed to add slots.
   expect(namedIn(configPath).sort()).toEqual(servers.map(server => server.name).sort())
 
   const startedAtMs = performance.now()

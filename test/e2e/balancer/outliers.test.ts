@@ -1,4 +1,7 @@
-/** A server is judged by its responses: one that hangs or fails is replaced, and one that is only busy stays. */
+/**
+ * Tests outlier detection, which judges a server by its responses. A server that hangs or returns
+ * errors is replaced, but a server that is only busy stays in rotation.
+ */
 import { request } from 'node:http'
 import { connect } from 'node:net'
 import { text } from 'node:stream/consumers'
@@ -9,8 +12,12 @@ import { eventually, until } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 
 /**
- * Each request takes `WORK_MS` of the only worker, also a health check. `/block` stops the event loop for good, and
- * `/break` makes all later responses errors. `/hold` keeps the worker until `/release`. `/stream` needs no worker.
+ * An application with a single worker. Each request, including a health check, occupies the worker for
+ * `WORK_MS` milliseconds. These paths are special:
+ * - `/block` blocks the event loop forever.
+ * - `/break` turns all later responses into errors.
+ * - `/hold` occupies the worker until `/release` is requested.
+ * - `/stream` doesn't need the worker.
  */
 const APP = `
 let status = 200, worker = Promise.resolve(), release, started = 0
@@ -38,7 +45,10 @@ function startBalancer(tier: Tier, web: object = {}): TierAgent {
   return tier.muster('lb', 1, { node: { tags: { role: 'balancer' } }, balancer })
 }
 
-/** Waits until so many servers take traffic. @returns their addresses as URLs */
+/**
+ * Waits until `count` servers are in rotation.
+ * @returns The addresses of the pool's servers, as URLs.
+ */
 async function untilServing(lb: TierAgent, count: number): Promise<string[]> {
   await eventually(
     () => readyIn(lb),

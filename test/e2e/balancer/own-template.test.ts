@@ -1,4 +1,7 @@
-/** Templates that people bring: their own haproxy.cfg, with what every distribution puts into it. */
+/**
+ * Tests custom templates, which users make from their existing `haproxy.cfg`, including the lines that
+ * distributions put in that file.
+ */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -6,7 +9,10 @@ import { programPath } from '../../harness/programs.ts'
 import { ask, askMany, poolOf, Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 
-/** A site on port 8080 with one line of `global` and the options of its servers. */
+/**
+ * Returns a template for a site on port 8080. `global` is a line for the `global` section, and
+ * `options` is appended to each `server` line.
+ */
 function templateOf(tier: Tier, global: string, options: string): string {
   return `global
   ${global}
@@ -87,7 +93,8 @@ test('HAProxy stays in the foreground and ends with its agent, although the temp
     '-f',
     join(directory, 'haproxy.cfg'),
   ]
-  expect(await tier.run('haproxy', inBackground).exited).toBe(0) // as agents before this one started it
+  // Start HAProxy in the background, as earlier agents did.
+  expect(await tier.run('haproxy', inBackground).exited).toBe(0)
   lb = balancerWith(tier, template)
   await eventually(
     async () => (await lb.status()).balancer?.haproxy.state,
@@ -117,7 +124,7 @@ test('a server without a check is out soon after its host dies, and stays while 
     () => askMany(tier.site),
     responses => responses.join() === 'web-3,web-4',
   )
-  // A dead server can be ejected before its member has failed.
+  // Poll for the reason, because a dead server can be ejected before its member is marked as failed.
   await eventually(
     async () => new Map((await poolOf(lb)).map(({ name, why }) => [name, why?.code])),
     codes => codes.get('web-2') === 'failed-silent' && codes.get('web-3') === 'failed-answers',

@@ -1,4 +1,7 @@
-/** The protections of an application's service, and `muster maintenance`, with real agents and real deploys. */
+/**
+ * Tests passwords, IP allow lists and `muster maintenance` for an application's service, with real
+ * agents and real deploys.
+ */
 import { execFile, spawnSync } from 'node:child_process'
 import { expect, test } from 'vitest'
 import { DeployTier } from '../../harness/deploy-tier.ts'

@@ -1,4 +1,4 @@
-/** Requests wait while no server of their pool answers. */
+/** Checks that requests wait in the load balancer while no server in their pool responds. */
 import { rmSync, writeFileSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { expect, test } from 'vitest'
@@ -7,7 +7,7 @@ import { eventually } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 
 const FROZEN_MS = 8_000
-/** Requests may wait longer than by default, because a busy machine needs time to start a server. */
+/** Lets requests wait longer than by default, because a busy machine needs time to start a server. */
 const LONG_TIMEOUTS = { hold: { time: '30s' }, timeouts: { server: '60s' } }
 const NOTHING = { lost: 0, unsent: 0, doubled: 0, failures: [] }
 
@@ -31,7 +31,9 @@ test('when the only server is killed and restarts 1.5 s later, no request is los
     status => status.services[0]?.pid !== pid,
     1,
   )
-  load.killEnds('web-2') // until its sockets are closed, the kernel takes connections for the killed process
+  // The kill only counts as over now, because the kernel accepts connections for the killed process
+  // until its sockets are closed.
+  load.killEnds('web-2')
   const { good } = load.stats()
   await eventually(
     () => load.stats().good,
@@ -44,7 +46,8 @@ test('when the only server is killed and restarts 1.5 s later, no request is los
     doubled,
     failures: failures.filter(failure => failure.countedAs === 'lost'),
   }).toEqual(NOTHING)
-  expect(latencies.maxMs).toBeGreaterThan(1_000) // requests waited, and no other server answered them
+  // This shows that requests waited, and that no other server responded to them.
+  expect(latencies.maxMs).toBeGreaterThan(1_000)
 })
 
 test('requests wait beyond hold.time while a service with data is replaced, also over a handover', async () => {
@@ -67,7 +70,8 @@ test('requests wait beyond hold.time while a service with data is replaced, also
 
   writeFileSync(gate, '')
   await using load = loadOn(tier, { inFlightMax: 10_000, timeoutMs: 60_000 })
-  const restart = tier.ask(host, 'restart', 'web').catch(() => undefined) // the handover can end it
+  // The handover can make this command fail.
+  const restart = tier.ask(host, 'restart', 'web').catch(() => undefined)
   await untilStarting()
   const upload = fetch(tier.site, { method: 'POST', body: 'x'.repeat(100_000) })
   await apiRequest(host.socket, 'POST /v1/handover')
@@ -75,7 +79,7 @@ test('requests wait beyond hold.time while a service with data is replaced, also
   tier.startAgain('web-2', 2)
   await untilStarting()
   const { sent } = load.stats()
-  // The load needs 4 s for so many requests.
+  // Sending 200 requests takes 4 s, which is longer than `hold.time`.
   await eventually(
     () => load.stats(),
     now => now.sent > sent + 200,
@@ -110,7 +114,8 @@ test('when all servers of a site with 600 requests a second are frozen for 8 s, 
     good => good > 1_000,
   )
   const beforeMb = await memoryMb('VmRSS')
-  load.killBegins() // POSTs that a frozen server has received may not be sent again
+  // Declare a kill, because POST requests that a frozen server has received must not be retried.
+  load.killBegins()
   await Promise.all(processes.map(process => tier.signal(process, 'STOP')))
   await pause(FROZEN_MS)
   await Promise.all(processes.map(process => tier.signal(process, 'CONT')))

@@ -1,6 +1,6 @@
 /**
- * Sticky users as the sample application sees them: a session lives in one server's memory, so whoever is ever sent to another
- * server, for one single request, starts again at 1.
+ * Tests sticky sessions from the sample application's point of view. Each session lives in one server's
+ * memory, so a user's view counter restarts at 1 if even one request goes to another server.
  */
 import { execFile } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -18,14 +18,14 @@ import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../harn
 import { eventually } from '../../harness/wait.ts'
 
 const USERS = 200
-/** Requests of all users together. */
+/** The request rate of all users combined. */
 const PER_SECOND = 300
 const ROUNDS = 2
 const CHANGES_PER_ROUND = 10
-/** Where users are; web-13 is known by its tags alone. */
+/** The servers that hold the users' sessions. web-13 is announced only through its tags. */
 const KEPT = ['web-11', 'web-12', 'web-13']
 const TICK_MS = 10
-/** Responses after each change before the next one. */
+/** How many responses to wait for between one pool change and the next. */
 const RESPONSES_PER_CHANGE = 25
 
 interface User {
@@ -37,7 +37,10 @@ interface User {
   isAsking: boolean
 }
 
-/** Users who go on asking, each with its own cookies, and what was wrong with a response. */
+/**
+ * Simulates users who keep sending requests, each with their own cookies. Incorrect responses are
+ * collected in `wrong`.
+ */
 class Users {
   readonly wrong: string[] = []
   readonly all: readonly User[]
@@ -64,7 +67,9 @@ class Users {
     this.#running = this.#run().finally(() => kept.destroy())
   }
 
-  /** Waits until everybody has asked so often, or somebody was answered wrongly. */
+  /**
+   * Waits until every user has at least `times` page views, or until a user gets an incorrect response.
+   */
   async untilAsked(times: number): Promise<void> {
     await eventually(
       () => Math.min(...this.all.map(user => user.views)),
@@ -72,7 +77,7 @@ class Users {
     )
   }
 
-  /** Waits for so many more responses. */
+  /** Waits for `more` additional responses. */
   async untilAnswered(more: number): Promise<void> {
     const wanted = this.answered + more
     await eventually(
@@ -98,9 +103,12 @@ class Users {
     await Promise.all(this.#asked)
   }
 
-  /** Every third request is a POST: it goes by way of another backend, with the same cookie. */
+  /**
+   * Sends the user's next request. Every third request is a POST, which goes through a different
+   * HAProxy backend with the same cookie.
+   */
   #ask(user: User): void {
-    if (user.isAsking) return // as people do: the next click comes after the response
+    if (user.isAsking) return // Like a real user, wait for the response before the next click.
     user.isAsking = true
     const method = user.views % 3 === 2 ? 'POST' : 'GET'
     const asking = this.#answer(user, method)
@@ -116,7 +124,10 @@ class Users {
     this.#asked.add(asking)
   }
 
-  /** @returns what is wrong with it */
+  /**
+   * Sends one request as `user`.
+   * @returns What is wrong with the response, or undefined if it is correct.
+   */
   #answer(user: User, method: string): Promise<string | undefined> {
     const cookie = [...user.cookies].map(([name, value]) => `${name}=${value}`).join('; ')
     const headers = cookie === '' ? {} : { cookie }
@@ -153,7 +164,7 @@ function take(user: User, response: IncomingMessage, text: string): string | und
     : `${sessionViews} of ${host} after ${wanted - 1} of ${String(before)}`
 }
 
-/** Changes the pool, one change after the other, each seen in HAProxy before the next. */
+/** Makes changes to the pool one at a time, and waits until each has been applied to HAProxy. */
 class Changes {
   made = 0
   readonly #lb: TierAgent
@@ -220,7 +231,10 @@ class Changes {
   }
 }
 
-/** Ten changes; users stay on servers that are drained or weigh otherwise, others come and go beside them. */
+/**
+ * Makes ten pool changes. The servers with sessions are drained or get a new weight, and must keep
+ * their users, while web-14 joins and leaves.
+ */
 async function round(changes: Changes, at: number, midway: () => Promise<void>): Promise<void> {
   const [drained, other] = [KEPT[at % 3] as string, KEPT[at % 2] as string]
   await changes.joins('web-14')
@@ -303,7 +317,10 @@ test('the view counters of 200 sticky users rise by exactly one per request thro
   expect(users.answered).toBeGreaterThanOrEqual(ROUNDS * CHANGES_PER_ROUND * RESPONSES_PER_CHANGE)
 })
 
-/** Retries a request that fails, because the balancer has to answer within a second. */
+/**
+ * Retries a request until it succeeds, because the request fails if the load balancer takes more than a
+ * second to respond.
+ */
 function patiently<T>(ask: () => Promise<T>): Promise<T> {
   return eventually(ask, () => true)
 }

@@ -1,4 +1,7 @@
-/** Hosts whose cables are cut while users are served, and healed: nobody notices what can still be reached. */
+/**
+ * Cuts and restores the network links of hosts while requests are being served. Clients must not notice
+ * anything as long as the servers can still be reached.
+ */
 import { expect, test } from 'vitest'
 import { Machines } from '../../harness/machines.ts'
 import {
@@ -12,13 +15,19 @@ import {
 } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 
-/** Longer than a failure detector takes, and longer than the cut that once emptied a pool. */
+/**
+ * How long a link stays cut. This is longer than failure detection takes, and longer than the network
+ * partition that once emptied a pool.
+ */
 const CUT_MS = 12_000
 
-/** The timeout of a client that waits until the cable is healed. */
+/** A client timeout that is long enough to wait until the link is restored. */
 const CLIENT_TIMEOUT_MS = 60_000
 
-/** Watches the pool for `CUT_MS`, and until `failed` members have failed. @returns every set of servers that took traffic */
+/**
+ * Watches the pool for at least `CUT_MS`, and until `failed` members have failed.
+ * @returns Every set of servers that was seen in rotation, each as a comma-separated list.
+ */
 async function watchPool(balancer: TierAgent, failed: number): Promise<string[]> {
   const pools = new Set<string>()
   const untilMs = performance.now() + CUT_MS
@@ -36,7 +45,9 @@ async function watchPool(balancer: TierAgent, failed: number): Promise<string[]>
 test.concurrent('a balancer cut off from its cluster for 12 s sends traffic to all servers that it still reaches, though their members have failed', {
   tags: 'slow',
 }, async () => {
-  const hosts = await Machines.open([1, 2, 3]) // in larger clusters of one balancer, suspicion lasts longer than the cut
+  // Only three hosts, because in a larger cluster with one load balancer, the suspicion timeout is
+  // longer than the partition.
+  const hosts = await Machines.open([1, 2, 3])
   await using tier = await Tier.open(hosts)
   const names = ['plain-3', 'web-2']
   const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
@@ -95,12 +106,14 @@ test.concurrent('a host whose cables are cut gets no traffic until they are heal
   const balancer = tier.balancer()
   for (const host of [2, 3]) tier.backend(`web-${host}`, host)
   await untilReady(balancer, ['web-2', 'web-3'])
-  await using load = loadOn(tier) // half of what a hung server is waited for
+  // The default client timeout of 15 s is half the time that HAProxy waits for a hung server.
+  await using load = loadOn(tier)
   await load.untilServed('web-2')
   load.killBegins()
   await hosts.network.cutLink(2)
   await untilReady(balancer, ['web-3'])
-  load.beginAct('after the cut') // the load goes on: only the earlier requests are waited for
+  // The load keeps running, so wait only for the requests that were sent before this point.
+  load.beginAct('after the cut')
   await eventually(
     () => load.stats().acts[0],
     act => act !== undefined && act.good + act.lost + act.unknown === act.sent,

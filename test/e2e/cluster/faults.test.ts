@@ -1,4 +1,7 @@
-/** Faults of hand-made chains of Serf, handlers and HAProxy: on real parts, none happens here. */
+/**
+ * Checks with real components that Muster avoids the typical faults of handmade setups of Serf, event
+ * handlers and HAProxy.
+ */
 import { readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -16,7 +19,8 @@ import {
 import { eventually } from '../../harness/wait.ts'
 
 const deps = { clock: systemClock, random: systemRandom }
-const LOCAL = { profile: 'local' } // who has vanished is found within a second or two
+// With this profile, a member that vanishes is detected within a second or two.
+const LOCAL = { profile: 'local' }
 
 test("kill -9 of the balancer's agent loses no request, and the next agent adopts HAProxy without a reload", async () => {
   await using tier = await Tier.open()
@@ -39,12 +43,13 @@ test("kill -9 of the balancer's agent loses no request, and the next agent adopt
 test('a balancer that restarts without state and without a join list has its whole pool before the next reconnect', async () => {
   await using tier = await Tier.open()
   const names = ['web-2', 'web-3', 'web-4']
-  const reconnect = { reconnect_interval: '10m', ...LOCAL } // so that it is not that
+  // Rules out Serf's periodic reconnect as the way the members find the load balancer again.
+  const reconnect = { reconnect_interval: '10m', ...LOCAL }
   const first = tier.balancer(LOCAL)
   const backends = [2, 3, 4].map(host => tier.backend(`web-${host}`, host, { cluster: reconnect }))
   await untilReady(first, names)
   const haproxy = (await first.status()).balancer?.haproxy.pid as number
-  await tier.signal('lb', 'KILL') // first, or it starts HAProxy again
+  await tier.signal('lb', 'KILL') // Kill the agent first, because it would otherwise restart HAProxy.
   await tier.signal(haproxy, 'KILL')
   await first.process.exited
   for (const kept of ['s', 'r']) rmSync(join(first.directory, kept), { recursive: true, force: true })
@@ -80,7 +85,8 @@ test('a server that has left returns to all balancers, also if it joins one that
   const next = tier.startAgain('lb', 1)
   tier.startAgain('web-2', 2)
   const pools = () => Promise.all([next, second].map(readyIn))
-  const beforePushPullMs = 25_000 // the server's first one, after 30 to 60 s, would also repair it
+  // Time out before the server's first push/pull (after 30 to 60 s), which would also repair the pool.
+  const beforePushPullMs = 25_000
   await eventually(pools, ready => ready.join() === 'web-2,web-2', undefined, beforePushPullMs)
 })
 
@@ -95,7 +101,7 @@ test('servers that start before any balancer wait for one', async () => {
   await untilReady(tier.balancer(), ['web-2', 'web-3'])
 })
 
-/** Writes each request to a file, and ends if its path begins with `/bad`. */
+/** An application that logs each request to a file, and exits if the path begins with `/bad`. */
 const FRAGILE = `require('http').createServer((q, a) => {
   require('fs').appendFileSync(process.env.SERVER_LEDGER, q.url + '\\n')
   if (q.url.startsWith('/bad')) process.exit(1)
@@ -118,11 +124,13 @@ test('a GET that crashes the application is retried at most four times, and not 
   expect(timesOf('/bad/once')).toBe(1)
   await untilReady(balancer, names)
   expect(await ask(`${tier.site}bad`)).toMatch(/status 50[23]/)
-  // HAProxy sends it at most four times, and the agent once more. An attempt can also find a closed port.
+  // HAProxy sends the request at most four times, and the agent sends it once more. Some attempts may
+  // hit a closed port, and so aren't logged.
   expect([2, 3, 4, 5]).toContain(timesOf('/bad'))
   await eventually(
     () => ask(tier.site),
-    response => response === 'status 200', // without a name, which this application does not tell
+    // `ask` returns the status, because this application doesn't report its name.
+    response => response === 'status 200',
   )
 })
 
@@ -205,7 +213,8 @@ test('after a crash of HAProxy, its access log goes on at the end', async () => 
   const lastPaths = async () => {
     const text = await tier.ask(lb, 'logs', 'access', '-n', '20')
     const paths = text.split('\n').map(line => / GET (\S+) /.exec(line)?.[1])
-    return paths.filter(path => path !== '/') // its line can come after that of the next request
+    // Ignore the requests for `/`, because their log line can come after that of the next request.
+    return paths.filter(path => path !== '/')
   }
   const askAll = async (path: string, count: number) => {
     for (let number = 0; number < count; number++) await ask(new URL(path, tier.site).href)
@@ -214,7 +223,8 @@ test('after a crash of HAProxy, its access log goes on at the end', async () => 
   const masterPid = async () => (await lb.status()).balancer?.haproxy.pid
   const killed = (await masterPid()) as number
   await tier.signal(killed, 'KILL')
-  await eventually(masterPid, pid => pid !== undefined && pid !== killed) // the old worker answers a moment longer
+  // Wait for the new master, because the old worker keeps responding for a moment.
+  await eventually(masterPid, pid => pid !== undefined && pid !== killed)
   await eventually(
     () => ask(tier.site).catch(() => ''),
     response => response === 'web-2',

@@ -19,7 +19,8 @@ test('commands accept the host name of a container, also after it was replaced',
     JSON.parse(await muster(...args, '-o', 'json'))
 
   expect(await json('why', 's3')).toMatchObject({ what: 's3-e8ec' })
-  expect(await json('why', 'web')).toMatchObject({ what: 'web' }) // the pool, not the member web-d4a4
+  // This must resolve to the pool, not to the member web-d4a4.
+  expect(await json('why', 'web')).toMatchObject({ what: 'web' })
   expect(await muster('history', 's3')).toContain('s3-e8ec')
   expect(await muster('logs', `s3:${port}`)).toContain('listening')
   expect(await json('query', 'ping', '--node', 's3', '--timeout', '2s')).toMatchObject({

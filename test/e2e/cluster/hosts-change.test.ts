@@ -1,4 +1,7 @@
-/** A balancer's disk fills up, and a server's host loses power: visitors get a response. */
+/**
+ * Checks that clients get a response when a load balancer's disk is full, or when a server's host loses
+ * power.
+ */
 // @module-tag slow
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-/** The rig itself: what other tests believe of its cables. */
+/** Tests the rig itself, because other tests rely on how its network links behave. */
 import { networkInterfaces } from 'node:os'
 import { expect, test } from 'vitest'
 import { Machines } from '../../harness/machines.ts'
@@ -6,7 +6,10 @@ import { WEBAPP } from '../../harness/programs.ts'
 import { ask, Tier } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 
-/** Whether host 1 has a response of host 2 within half a second; port 7946 is what agents gossip on. */
+/**
+ * Returns true if host 1 gets a response from `port` on host 2 within half a second. Port 7946 is the
+ * gossip port.
+ */
 async function reaches(hosts: Machines, port: number): Promise<boolean> {
   const url = `http://${hosts.ip(2)}:${port}/`
   // The first call loads `fetch`, which can take longer than the response.
@@ -24,7 +27,10 @@ test('a host has one cable for port 7946 and one for all other traffic, and each
   for (const port of ['3000', '7946'])
     tier.run(`p${port}`, [process.execPath, WEBAPP], { ...env, PORT: port }, 2)
   const both = async () => [await reaches(hosts, 3000), await reaches(hosts, 7946)]
-  /** A response may come late. A cable that is cut must never give one. */
+  /**
+   * Polls until the links are in the `wanted` state. A working link may respond late, but a link that
+   * is cut must never respond.
+   */
   const soon = (wanted: boolean[]) =>
     eventually(
       both,

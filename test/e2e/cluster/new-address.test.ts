@@ -1,4 +1,4 @@
-/** A host gets another address, as by DHCP. */
+/** Tests a host whose IP address changes, as can happen with DHCP. */
 import { expect, test } from 'vitest'
 import { Etcd } from '../../harness/etcd.ts'
 import { Machines } from '../../harness/machines.ts'
@@ -15,7 +15,8 @@ async function move(hosts: Machines, host: number, from: number, to: number): Pr
 
 async function open(numbers: readonly number[]): Promise<Machines> {
   const hosts = await Machines.open(numbers)
-  for (const host of numbers) await hosts.network.exec(host, 'ip', 'rule', 'flush', 'table', '77') // one cable
+  // Send all traffic, including gossip, over a single link.
+  for (const host of numbers) await hosts.network.exec(host, 'ip', 'rule', 'flush', 'table', '77')
   return hosts
 }
 

@@ -1,4 +1,7 @@
-/** A balancer that leaves on purpose and comes back: nobody goes after a member that left, so that it has to be found. */
+/**
+ * Tests a load balancer that leaves gracefully and restarts. Members don't try to reconnect to a member
+ * that left, so the load balancer and the cluster must find each other in another way.
+ */
 import { connect } from 'node:net'
 import { expect, test } from 'vitest'
 import { loadOn, LONG_TIMEOUT_CHECK, poolOf, Tier, untilReady } from '../../harness/tier.ts'
@@ -19,14 +22,15 @@ test('a balancer that left and restarts without a join list has its whole pool b
   for (const backend of backends)
     await eventually(
       () => backend.status(),
-      ({ members }) => members.left === 1 && members.alive === 3, // they have each other: nobody is alone
+      // The servers still see each other, so none of them is alone.
+      ({ members }) => members.left === 1 && members.alive === 3,
     )
   const next = tier.balancer({}, site)
   await eventually(
     () => listens(tier.ip(1), 8080),
     yes => yes,
   )
-  await using load = loadOn(tier, { timeoutMs: 60_000 }) // while HAProxy has no servers yet, it holds requests
+  await using load = loadOn(tier, { timeoutMs: 60_000 }) // HAProxy holds these requests until it has servers.
   await eventually(
     () => next.status(),
     ({ members }) => members.alive === 4,

@@ -1,4 +1,7 @@
-/** All tests with a Docker engine, because two engines in one network destroy each other's firewall rules. */
+/**
+ * Runs all tests that need a Docker daemon from one file, because two daemons on the same network
+ * overwrite each other's firewall rules.
+ */
 import './runtime.ts'
 import './networks.ts'
 import './services.ts'

@@ -1,4 +1,7 @@
-/** A restart of containers with `scale`, on machines with a Docker engine each. */
+/**
+ * Tests restarting a container service with `scale`, on machines that each have their own Docker
+ * daemon.
+ */
 // @module-tag slow
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -10,7 +13,10 @@ import { ScaleTier } from '../../harness/scale-tier.ts'
 import { loadOn, LONG_TIMEOUT_CHECK, readyIn, verdictOn } from '../../harness/tier.ts'
 import { eventually, until } from '../../harness/wait.ts'
 
-/** A registry with one empty image. Its label `version` is the content of the file in the first argument. */
+/**
+ * A registry that serves one empty image. The image's `version` label is read from the file that the
+ * first argument names.
+ */
 const REGISTRY = `
 const digestOf = bytes => 'sha256:' + require('node:crypto').createHash('sha256').update(bytes).digest('hex')
 const type = name => 'application/vnd.docker.' + name

@@ -1,4 +1,4 @@
-/** A shared address on hosts and networks that are not as they should be. */
+/** Tests a virtual IP on hosts and networks that are misconfigured or faulty. */
 // @module-tag slow
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -24,7 +24,10 @@ function on(tier: AddressTier, host: number, script: string): Promise<string> {
   return tier.machines.processes(host).exec('sh', '-ec', script)
 }
 
-/** Hides a program of /usr/sbin on one machine. @returns a function that brings it back */
+/**
+ * Hides a program in `/usr/sbin` on one machine.
+ * @returns A function that restores the program.
+ */
 async function hide(tier: AddressTier, host: number, program: string) {
   const real = join(tier.directory, 'sbin')
   await on(tier, host, `mkdir ${real}; mount --bind /usr/sbin ${real}; mount -t tmpfs tmpfs /usr/sbin`)
@@ -40,7 +43,7 @@ function move(tier: AddressTier, from: Machine, to: Machine) {
   return apiRequest(from.agent.socket, 'POST /v1/move-address', { address: tier.address, to: to.name })
 }
 
-/** Opens a WebSocket. `echo` fails if its connection has broken. */
+/** Opens a WebSocket. The returned `echo` function rejects if the connection has broken. */
 async function openSocket(tier: AddressTier) {
   const socket = new WebSocket(tier.site.replace('http', 'ws'))
   const broken = once(socket, 'close').then(() =>
@@ -158,7 +161,7 @@ test('a frozen keepalived is replaced, and a dead HAProxy gives up the address e
   await tier.kill(first, 'keepalived', 'STOP')
   await untilSaid(first, /keepalived failed on this load balancer.*frozen/)
   const active = await tier.untilSteady()
-  // Any user can open this socket. In /proc/net/unix, it looks like that of HAProxy.
+  // Forge a socket that looks like HAProxy's in `/proc/net/unix`. Any user can open such a socket.
   const name = JSON.stringify(`\0\n${active.agent.directory}/r/haproxy-master.sock`)
   const code = `net.createServer().listen(${name}, () => console.log('listens'))`
   const forger = tier.spawn([process.execPath, '-e', code], {}, active.host)
@@ -175,7 +178,8 @@ test('a backup that reaches only the visitors leaves them to the balancer that c
   await fetch(tier.site)
   await Promise.all([tier.cutServers(cutOff), tier.cutBalancers()])
   await until(() => tier.hasAddress(cutOff.host))
-  // Two balancers that both announce the address would take turns, every 5 s.
+  // Watch for 11 s, because if both load balancers announced the virtual IP, the ARP cache would switch
+  // between them every 5 s.
   let sinceMs = performance.now()
   await until(async () => {
     if ((await tier.balancerInArpCache()) !== active.name) sinceMs = performance.now()
@@ -272,7 +276,7 @@ test('a stray packet does not go round for ever while the address moves back, an
   old.destroy()
   young.destroy()
 
-  // Both balancers get the table that they have for a moment during a move back.
+  // Give both load balancers the nftables table that they briefly have while the virtual IP moves back.
   const tableFor = ({ host }: Machine) =>
     tableText(tier.address, { interface: 'data', source: tier.ip(host) }).replaceAll('muster_', 'loop_')
   await on(tier, first.host, `nft '${tableFor(second)}'`)

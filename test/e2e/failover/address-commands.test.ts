@@ -1,5 +1,5 @@
 // @module-tag slow
-/** The commands of an operator for a shared address, on real balancers. */
+/** Tests the commands with which an operator manages a virtual IP, on real load balancers. */
 import { once } from 'node:events'
 import { expect, test } from 'vitest'
 import { WebSocket } from 'ws'
@@ -13,7 +13,7 @@ async function openSocket(tier: AddressTier) {
   const socket = new WebSocket(`${tier.site.replace('http', 'ws')}ws`)
   await once(socket, 'open')
   return {
-    /** Shows that the connection still works, then closes it. */
+    /** Checks that the connection still works, then closes it. */
     async echoAndClose() {
       socket.send('still there')
       expect(String(await once(socket, 'message'))).toContain('still there')
@@ -42,7 +42,8 @@ test('move-address, drain and leave hand the address over, and wait for the conn
   const second = tier.balancers.find(balancer => balancer !== first) as Machine
   expect(await tier.askOn(web, 'move-address', first.name)).toContain('already')
 
-  // A move from a host that is no balancer. Its time is over, but the connection stays.
+  // Request the switchover from a host that isn't a load balancer. The command times out, but the
+  // connection stays open.
   using beforeMove = await openSocket(tier)
   const move = start(web, 'move-address', '--timeout', '1s')
   expect(await move.exited).toBe(5)
@@ -59,7 +60,7 @@ test('move-address, drain and leave hand the address over, and wait for the conn
   const drain = start(web, 'drain', second.name, '--timeout', '5m')
   await untilPrinted(drain, `${second.name} still has 1 connection`)
   expect(await tier.untilActive(address, second)).toBe(first)
-  // The only other balancer is drained.
+  // These commands are refused, because the only other load balancer is drained.
   for (const args of [['drain', first.name], ['leave'], ['move-address']]) {
     const refused = start(first, ...args)
     expect([await refused.exited, refused.output]).toEqual([4, expect.stringContaining('anyway')])

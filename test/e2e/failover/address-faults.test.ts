@@ -1,6 +1,9 @@
 /**
- * Three load balancers share a virtual IP, and each fault hits the active one. The moves are those that the kernels report.
- * These tests need a quiet machine, because the virtual IP moves if keepalived gets no CPU time for 0.3 s.
+ * Three load balancers share a virtual IP, and each fault hits the active one. Moves of the virtual IP
+ * are counted as the hosts' kernels report them.
+ *
+ * These tests need an otherwise idle machine, because the virtual IP moves if keepalived gets no CPU
+ * time for 0.3 s.
  */
 // @module-tag slow
 import { expect, test } from 'vitest'
@@ -12,17 +15,26 @@ import { eventually, until } from '../../harness/wait.ts'
 import { withThreeBalancers } from './three-balancers.ts'
 
 const ASK_EVERY_MS = 10
-/** Longer than the second after which the other load balancers consider an agent silent. */
+/**
+ * How long a killed agent stays down. This is longer than the one second after which the other load
+ * balancers consider an agent unresponsive.
+ */
 const AGENT_AWAY_MS = 2000
-/** The longest hold-down of a load balancer's health is 10 s, so a late move would come within this time. */
+/**
+ * How long to wait for a late move of the virtual IP. The longest hold-down time for a load balancer's
+ * health is 10 s.
+ */
 const LATE_MOVE_MS = 11_000
-/** How long a split lasts. The cluster needs a second of it to notice two active load balancers. */
+/**
+ * How long two load balancers stay active at the same time. The cluster needs one second to notice
+ * this.
+ */
 const SPLIT_MS = 3000
 
 interface Fault {
   readonly name: string
   readonly movesMax: number
-  /** Causes the fault, and repairs what does not repair itself. */
+  /** Causes the fault, and then repairs whatever doesn't recover by itself. */
   readonly perform: (tier: AddressTier, active: Machine, meter: GapMeter) => Promise<void>
 }
 
@@ -47,7 +59,7 @@ const FAULTS: readonly Fault[] = [
       active.agent = tier.startAgain(active.name, active.host)
     },
   },
-  killing('keepalived-child', 2), // the next keepalived may take the virtual IP back
+  killing('keepalived-child', 2), // The restarted keepalived may take the virtual IP back.
   {
     name: 'the loss of all servers',
     movesMax: 1,
@@ -63,7 +75,7 @@ const FAULTS: readonly Fault[] = [
 test('each kind of fault causes no needless move, and leaves one active load balancer', () =>
   withThreeBalancers(async tier => {
     using meter = new GapMeter(tier.site, ASK_EVERY_MS)
-    // Each move counts for the fault before it, so that a late move back is not missed.
+    // Each move is attributed to the most recent fault, so that a late move back isn't missed.
     for (const fault of FAULTS) {
       const active = await tier.untilActive()
       const movesBefore = tier.moves.length
@@ -80,7 +92,7 @@ test('each kind of fault causes no needless move, and leaves one active load bal
 
 type Step = (tier: AddressTier, active: Machine) => Promise<void>
 
-// Each split gets new hosts, because the alert about two active load balancers stays for ten minutes.
+// Each case gets new hosts, because the alert about two active load balancers lasts ten minutes.
 test.for<[string, Step, Step]>([
   [
     'a freeze of the active host',
@@ -112,7 +124,10 @@ test.for<[string, Step, Step]>([
     }),
 )
 
-/** The supervisor, or keepalived's parent, starts the victim again. */
+/**
+ * Returns a fault that kills `victim`, and waits for the supervisor or keepalived's parent process to
+ * restart it.
+ */
 function killing(victim: Victim, movesMax: number): Fault {
   async function perform(tier: AddressTier, active: Machine): Promise<void> {
     const working = () => tier.pidsOf(active, victim === 'haproxy' ? victim : 'keepalived-child')

@@ -1,4 +1,4 @@
-/** HTTPS behind a shared address, with real agents, keepalived and pebble. */
+/** Tests HTTPS behind a virtual IP, with real agents, keepalived and the Pebble ACME server. */
 // @module-tag slow
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
@@ -17,10 +17,10 @@ import { eventually, until } from '../../harness/wait.ts'
 import { Scope } from '../../../src/base/tools/index.ts'
 
 const NAME = 'shop.example.test'
-/** The test's own process in the LAN. */
+/** The host number of the test process on the LAN. */
 const CLIENT = 254
 
-/** Starts two balancers and a server. The name points to the shared address. */
+/** Starts two load balancers and a server. The domain `NAME` resolves to the virtual IP. */
 async function startSite(scope: Scope, options: { readonly lifetimeS?: number } = {}) {
   const frontends = { http: { bind: ':80', pool: 'web', tls: { hosts: [NAME] } } }
   const tier: AddressTier = scope.use(
@@ -36,7 +36,11 @@ async function startSite(scope: Scope, options: { readonly lifetimeS?: number } 
   return { tier, authority, ca: await authority.root() }
 }
 
-/** Makes a handshake as a browser does. @returns the certificate's serial number. @throws if it is not valid */
+/**
+ * Performs a TLS handshake with `host`, as a browser would.
+ * @returns The certificate's serial number.
+ * @throws If the certificate isn't valid.
+ */
 async function served(host: string, ca: string): Promise<string> {
   const socket = connect({ host, port: 443, servername: NAME, ca })
   try {
@@ -47,7 +51,10 @@ async function served(host: string, ca: string): Promise<string> {
   }
 }
 
-/** Waits until the shared address and both balancers have the same certificate. */
+/**
+ * Waits until the virtual IP and both load balancers serve the same certificate, and returns its serial
+ * number.
+ */
 async function untilNewCertificate(tier: AddressTier, ca: string): Promise<string> {
   const [serial = ''] = await eventually(
     () => Promise.all([tier.address, tier.ip(1), tier.ip(2)].map(ip => served(ip, ca))),
@@ -62,7 +69,7 @@ test('a balancer that does not hold the shared address orders a certificate for 
   const serial = await untilNewCertificate(tier, ca)
   const active = await tier.untilSteady()
   const backup = tier.balancers.find(balancer => balancer !== active) as Machine
-  await tier.kill(active, 'agent') // its HAProxy and keepalived go on
+  await tier.kill(active, 'agent') // The host's HAProxy and keepalived keep running.
   await eventually(
     () => served(tier.ip(backup.host), ca),
     other => other !== serial,
@@ -70,10 +77,10 @@ test('a balancer that does not hold the shared address orders a certificate for 
   expect(await tier.activeBalancers()).toEqual([active])
 })
 
-/** A client that keeps its connection. */
+/** A client that reuses its connection. */
 interface Client extends Disposable {
   readonly connections: () => number
-  /** @returns the status */
+  /** Sends a POST request with this ledger ID, and returns the response's status code. */
   readonly post: (id: string) => Promise<number | undefined>
 }
 
@@ -98,7 +105,10 @@ function http1Client(host: string, ca: string): Client {
   }
 }
 
-/** Like a browser, it sends a request again only if HTTP/2 says that the server has not begun it. */
+/**
+ * Creates an HTTP/2 client. Like a browser, it only retries a request if the server refused the stream
+ * without processing it.
+ */
 function http2Client(host: string, ca: string): Client {
   let session: ClientHttp2Session | undefined
   let connections = 0
@@ -138,7 +148,8 @@ test('clients that keep a connection with TLS or HTTP/2 leave the former active 
       sent.push(id)
       const outcome = await client.post(id).catch(String)
       if (outcome !== 200) failures.push(`client ${index}: ${outcome}`)
-      await pause(10 * (index % 4)) // the client's rate, not a wait
+      // This pause sets the client's request rate. It doesn't wait for a condition.
+      await pause(10 * (index % 4))
     }
   })
   const moves = [

@@ -1,6 +1,7 @@
 /**
- * Three load balancers share a virtual IP while an operator maintains them. Besides short requests, four downloads,
- * four uploads and four WebSockets are always open. Each takes 2 to 4 s, and each of its bytes is checked.
+ * Three load balancers share a virtual IP while an operator performs maintenance on them. Besides short
+ * requests, four downloads, four uploads and four WebSockets are always open. Each of these lasts 2 to
+ * 4 s, and every byte is verified.
  */
 // @module-tag slow
 import { expect, test } from 'vitest'
@@ -13,7 +14,7 @@ import { eventually } from '../../harness/wait.ts'
 import { DRAIN_MS, withThreeBalancers } from './three-balancers.ts'
 
 const TIMEOUT_MS = 15_000
-/** A WebSocket's last echo can be a little older than its end. */
+/** A tolerance, because a WebSocket's last echo can come slightly before the connection closes. */
 const ECHO_SLACK_MS = 1000
 
 test('each load balancer is drained, stopped and started again, and no connection breaks', () =>
@@ -75,7 +76,7 @@ function loadOn({ site }: AddressTier): Load {
     echo: true,
     rates: Object.fromEntries(KINDS.map(kind => [kind, 20])),
     timeoutMs: TIMEOUT_MS,
-    socketLifeMs: 3000, // a load balancer that stops waits for WebSockets
+    socketLifeMs: 3000, // Keep WebSockets short, because a load balancer waits for them when it stops.
   }
   return startLoad(config, { clock: systemClock, random: systemRandom })
 }
@@ -107,7 +108,7 @@ async function boot(tier: AddressTier, balancer: Machine): Promise<void> {
   await tier.untilSteady()
 }
 
-/** Cuts the power as soon as the agent has exited. */
+/** Stops the load balancer's agent, and cuts the host's power as soon as the agent has exited. */
 async function stop(
   tier: AddressTier,
   balancer: Machine,

@@ -1,4 +1,4 @@
-/** Sticky users keep their server through planned moves of a shared address. */
+/** Checks that sticky sessions survive switchovers of a virtual IP. */
 // @module-tag slow
 import { execFileSync } from 'node:child_process'
 import { expect, test } from 'vitest'
@@ -9,7 +9,7 @@ import { until } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 import { StickySite, strayed, type User } from '../../support/drivers/sticky-site.ts'
 
-/** The test's own process in the LAN, and the first address of its users. */
+/** Host numbers on the LAN: that of the test process, and that of the first simulated user. */
 const [CLIENT, FIRST_USER] = [254, 100]
 const USERS_PER_ROUND = 6
 
@@ -36,7 +36,10 @@ test('users who are bound by a cookie, their address, a header or a hash keep th
   let nextUser = FIRST_USER
   let requests = 0
 
-  /** New users come to the active balancer. Then all users send requests until the address has moved, and once more. */
+  /**
+   * Adds new users on the active load balancer, and runs `move`. Half of the new users send requests
+   * until the virtual IP has moved. Afterwards, every user must still get the same server.
+   */
   async function expectSameServers(move: (active: Machine) => Promise<unknown>): Promise<void> {
     const active = await tier.untilActive()
     const ips = Array.from({ length: USERS_PER_ROUND }, () => tier.ip(nextUser++))
@@ -48,7 +51,8 @@ test('users who are bound by a cookie, their address, a header or a hash keep th
         'dev',
         tier.machines.network.clientCable,
       ])
-    // Each request sends its entry again. So half of the users are silent during the move.
+    // Half of the users stay idle during the move, because each request sends the user's stick table
+    // entry to the other load balancers again.
     const [browsing, silent] = [site.usersAt(ips.slice(0, 3)), site.usersAt(ips.slice(3))]
     users.push(...browsing, ...silent)
     await strayed([...browsing, ...silent], tier.address)
@@ -72,7 +76,8 @@ test('users who are bound by a cookie, their address, a header or a hash keep th
   await expectSameServers(active => tier.shutDown(active))
   await untilSteady()
   await expectSameServers(active => tier.shutDown(active))
-  // The last balancer stops as soon as it hears a rebooted one, which then has all that is known.
+  // Stop the last load balancer as soon as it sees a rebooted one. The rebooted load balancer must have
+  // all the sessions by then.
   await expectSameServers(async active => {
     await tier.boot(first)
     await until(() => isHeard(first, active))

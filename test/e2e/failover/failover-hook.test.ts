@@ -1,4 +1,7 @@
-/** `failover.hook` with real agents. A file plays the provider: it has the balancer that gets the visitors. */
+/**
+ * Tests `failover.hook` with real agents. A file stands in for the hosting provider, and records which
+ * load balancer gets the traffic.
+ */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
@@ -11,7 +14,10 @@ import { apiRequest } from '../../../src/cluster/api/index.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')
 
-/** The address at which visitors reach a host. The cluster uses another one, as with a tunnel. */
+/**
+ * Returns the address at which clients reach a host. The cluster uses a different address, as it would
+ * with a tunnel.
+ */
 const publicIp = (host: number) => `198.51.100.${host}`
 
 async function openSite({ address = [] as string[], serversOn = [1, 2] } = {}) {
@@ -41,7 +47,7 @@ async function openSite({ address = [] as string[], serversOn = [1, 2] } = {}) {
     }),
   )
   const agent = (host: number) => agents[host - 1] as TierAgent
-  /** The hosts that have got the visitors, in order. */
+  /** Returns the hosts to which the hook has moved the traffic, in order. */
   const moves = () =>
     linesOf(path('calls'))
       .map(line => (line.startsWith(`${publicIp(1)} `) ? 1 : 2))
@@ -85,7 +91,7 @@ test('the hook moves DNS after a power loss, but not while only the agent is gon
     `${publicIp(first)} shop.example.org hunter2\n`,
   )
 
-  await tier.signal(`lb-${first}`, 'USR2', first) // a handover, as in an upgrade
+  await tier.signal(`lb-${first}`, 'USR2', first) // SIGUSR2 starts a handover, as in an upgrade.
   await eventually(
     () => site.agent(second).status(),
     ({ members }) => members.alive === 1,
@@ -120,7 +126,7 @@ test('a cut between the balancers moves a floating address once, and a stop move
 
   await machines.network.cutLink(first)
   await site.untilActive(second)
-  await pause(25_000) // both would have repeated their calls twice
+  await pause(25_000) // Long enough for both load balancers to repeat their hook calls twice.
   await machines.network.healLink(first)
   await site.untilBackup(first)
   expect(site.moves()).toEqual([first, second])
@@ -158,6 +164,6 @@ test('a broken tunnel moves nobody if the active balancer has its own server', {
     () => site.agent(site.second).status(),
     ({ members }) => members.alive === 1,
   )
-  await pause(15_000) // a takeover would have called the hook by now
+  await pause(15_000) // A takeover would have called the hook within this time.
   expect(site.moves()).toEqual([site.first])
 })

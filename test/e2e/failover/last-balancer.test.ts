@@ -1,4 +1,4 @@
-/** `notify` on hosts that are no balancers. */
+/** Tests `notify` on hosts that aren't load balancers. */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { linesOf, Tier } from '../../harness/tier.ts'
@@ -11,7 +11,7 @@ test('when the only balancer dies, one of the other hosts sends the alert, and l
   const file = join(tier.directory, 'messages')
   const notify = `echo "$NOTIFY_STATUS $NOTIFY_SUMMARY" >>${file}`
   tier.balancer()
-  // The first one in the order lacks the setting.
+  // web-2, which would be first in line to send the alert, has no `notify` setting.
   const hosts = [2, 3, 4].map(host =>
     tier.muster(`web-${host}`, host, {
       cluster: { join: [tier.gossip(1)] },

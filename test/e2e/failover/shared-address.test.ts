@@ -1,4 +1,4 @@
-/** Two balancers share an address, with real keepalived and ARP. */
+/** Two load balancers share a virtual IP, with real keepalived and ARP. */
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,7 +10,10 @@ import { programPath } from '../../harness/programs.ts'
 import { ask, linesOf } from '../../harness/tier.ts'
 import { eventually, until } from '../../harness/wait.ts'
 
-/** On a busy machine, an active balancer can miss three advertisements of the default 100 ms. The address would then move by itself. */
+/**
+ * Uses a longer VRRP interval than the default of 100 ms. On a busy machine, the active load balancer
+ * could otherwise miss three advertisements, and the virtual IP would move unexpectedly.
+ */
 const failover = { interval: '1s' }
 
 async function echoOf(socket: WebSocket, text: string): Promise<string> {

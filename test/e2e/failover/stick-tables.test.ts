@@ -1,4 +1,4 @@
-/** Balancers share their stick tables, also without a shared address. */
+/** Checks that load balancers share their stick tables, even without a virtual IP. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -124,7 +124,8 @@ test('the entries survive reloads, a killed HAProxy and a killed agent, with any
   const added = site.usersAt(ips(tier, 100 + users.length / POOLS.length))
   await strayed(added, tier.ip(3))
   users.push(...added)
-  await tier.ask(balancers[2] as TierAgent, 'apply', '--reload') // HAProxy forgets what it has not sent
+  // The reload makes HAProxy forget which entries it has not sent yet.
+  await tier.ask(balancers[2] as TierAgent, 'apply', '--reload')
   balancers[0] = tier.startAgain('lb-1', 1)
   await expectSameServers()
   for (const balancer of balancers) expect(await alertTextsOf(balancer)).not.toContain('stick tables')
@@ -135,7 +136,8 @@ test('a balancer with another balancer key neither reads nor writes entries, and
 }, async () => {
   await using tier = await Tier.open()
   using site = await StickySite.start(tier.ip(9), POOLS)
-  // The balancer with the lower name opens the link. So the stranger tries both sides.
+  // The load balancer with the lower name opens the link. Giving the wrong key to lb-2 therefore tests
+  // both directions.
   const balancers = [1, 2, 3].map(host =>
     startBalancer(tier, site, host, host === 2 ? { key: KEY.replace('B', 'C') } : {}),
   )
@@ -166,13 +168,14 @@ test('the users of a server that has gone are spread, also if another balancer h
   await strayed(users, tier.ip(1))
   await until(async () => (await entriesOf(second, 'header')) === users.length)
 
-  // The second balancer has another server in this slot.
+  // The second load balancer has a different server in this slot.
   const gone = (await serversOf(first)).find(({ slot }) => slot === 'slot3')?.name ?? ''
   const file = join(tier.directory, 'servers-2.json')
   const [{ targets }] = JSON.parse(readFileSync(file, 'utf8')) as [{ targets: string[] }]
   writeFileSync(file, JSON.stringify([{ targets: targets.filter(target => target !== gone) }]))
   await until(async () => (await serversOf(second)).every(({ name }) => name !== gone))
-  await tier.ask(second, 'apply', '--reload') // until then, the free slot has the address
+  // Until the reload, the freed slot still has the removed server's address.
+  await tier.ask(second, 'apply', '--reload')
   await until(async () => (await entriesOf(second, 'header')) === users.length)
   const displaced: User[] = users
     .filter(({ server }) => gone.endsWith(`:${server}`))

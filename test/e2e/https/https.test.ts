@@ -1,4 +1,4 @@
-/** Certificates by ACME, with real agents, HAProxy and pebble. */
+/** Tests ACME certificates with real agents, HAProxy and the Pebble ACME server. */
 import { KeyObject } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
@@ -50,7 +50,7 @@ function balancerOf(tier: Tier, host: number, { tls, template }: BalancerOptions
   }
 }
 
-/** Starts the balancer `lb-N` on host N. All join the first one. */
+/** Starts the load balancer `lb-N` on host N. Every other load balancer joins `lb-1`. */
 function startBalancer(
   tier: Tier,
   authority: TestAuthority,
@@ -80,7 +80,10 @@ function changeBalancer({ directory }: TierAgent, balancer: object): void {
   writeFileSync(path, JSON.stringify({ ...JSON.parse(readFileSync(path, 'utf8')), balancer }))
 }
 
-/** Makes the user's own file with a certificate for 90 days, of which `daysLeft` are left. */
+/**
+ * Writes a self-signed certificate and its key to `path`, as a user would provide them. The certificate
+ * is valid for 90 days, of which `daysLeft` remain.
+ */
 async function makeCertificate(path: string, name = NAME, daysLeft = 13): Promise<void> {
   const algorithm = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' }
   const keys = await crypto.subtle.generateKey(algorithm, true, ['sign', 'verify'])
@@ -97,7 +100,11 @@ async function makeCertificate(path: string, name = NAME, daysLeft = 13): Promis
   writeFileSync(path, `${certificate.toString('pem')}\n${key.toString()}`)
 }
 
-/** Makes a handshake as a browser does. @returns the certificate's serial number. @throws if it is not valid */
+/**
+ * Performs a TLS handshake with `ip`, as a browser would.
+ * @returns The certificate's serial number.
+ * @throws If the certificate isn't valid.
+ */
 async function served(ip: string, ca: string, servername = NAME): Promise<string> {
   const socket = connect({ host: ip, port: 443, servername, ca })
   try {
@@ -172,7 +179,8 @@ test('two balancers that start together order once, and a third one has the cert
   expect(await untilServed(tier.ip(2), root)).toBe(serial)
 
   const third = startBalancer(tier, authority, 3)
-  // Before HAProxy starts, the agent opens the port for a moment, to see that it is free. That resets a connection.
+  // Ignore resets too, because the agent briefly opens the port to check that it is free before HAProxy
+  // starts.
   const firstHandshake = () =>
     served(tier.ip(3), root).catch((failure: NodeJS.ErrnoException) =>
       failure.code === 'ECONNREFUSED' || failure.code === 'ECONNRESET' ? '' : failure.message,
@@ -188,13 +196,13 @@ test('two balancers that start together order once, and a third one has the cert
   expect(await tier.ask(first, 'status')).toMatch(
     /shop.example.test +\S+ \S+ UTC +\S+ \S+ UTC +lb-1, lb-2, lb-3/,
   )
-  // The site has no server, so `why` ends with status 1.
+  // The site has no server, so `muster why` exits with status 1.
   await expect(tier.ask(first, 'why', NAME)).rejects.toThrow(
     /the certificate shop.example.test is valid until .* on lb-1, lb-2 and lb-3/,
   )
 })
 
-/** Starts one balancer with `api.listen`, and waits for its certificate. */
+/** Starts one load balancer with `api.listen`, and waits until it serves its certificate. */
 async function startSite(
   tier: Tier,
   authority: TestAuthority,
@@ -285,7 +293,8 @@ test('a firewall between the authority and port 80 is named first', { tags: 'slo
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   await authority.point(NAME, [1])
-  // Rejects each `GET ` whose token, at byte 32, does not begin with `must`, as that of the self-check does.
+  // Reject every GET request whose challenge token (at byte 32) doesn't begin with `must`. The token of
+  // Muster's self-check does, so only the certificate authority is blocked.
   const rule = `ip daddr ${tier.ip(1)} tcp dport 80 @ih,0,32 0x47455420 @ih,256,32 != 0x6d757374 reject with tcp reset`
   await tier.exec(
     'nft',
@@ -391,12 +400,14 @@ test('each certificate is renewed in time, without a reload and without a failed
       serials.map(async (seen, index) => {
         await served(tier.ip(index + 1), root).then(
           serial => seen.add(serial),
-          // On a busy machine, a few seconds are not enough for an order.
+          // Tolerate an expired certificate, because on a busy machine an order can take more than the
+          // few seconds that are left.
           ({ message }: Error) => message !== 'certificate has expired' && failures.push(message),
         )
       }),
     )
-  // One balancer can show a certificate that the other never shows, so only the newest ones are compared.
+  // Compare only the newest certificates, because one load balancer may serve a certificate that the
+  // other skips.
   const isOver = () =>
     serials.every(seen => seen.size > 1) && new Set(serials.map(seen => [...seen].at(-1))).size === 1
   await eventually(shakeHands, () => failures.length > 0 || isOver(), 500)
@@ -416,12 +427,14 @@ test('a certificate comes into force although the disk is full, and another file
   await authority.point(NAME, [1])
   const [own, state] = [join(tier.directory, 'own.pem'), join(tier.directory, 'lb-1/s')]
   await makeCertificate(own, 'other.example.test')
-  // The certificates have a disk of their own. Otherwise, any file that the agent replaces can make room for them.
+  // Put the certificates on a separate file system. Otherwise, any file that the agent replaces could
+  // free up space for them.
   const certificates = `${state}/certificates`
   for (const path of [state, certificates])
     await tier.exec('sh', '-c', `mkdir -p ${path} && mount -t tmpfs -o size=4m,mode=700 tmpfs ${path}`)
   const fillers = [`${certificates}/full`, `${state}/full`]
-  // With a second link, a file that the agent replaces just now gives no room back.
+  // Add a hard link to each file, so that no space is freed if the agent replaces the file at this
+  // moment.
   const link = `for f in ${certificates}/*.*; do ln -f $f ${certificates}/.link-$(basename $f); done`
   const fill = `for f in ${fillers.join(' ')}; do cat /dev/zero >>$f; done || :`
   authority.beforeResponse = async path => {
@@ -438,7 +451,9 @@ test('a certificate comes into force although the disk is full, and another file
   expect(authority.orders).toBe(1)
 })
 
-/** Two paths that an order asks Pebble for: when it is made, and when its certificate is ready. */
+/**
+ * The paths that an order requests from Pebble when it is created, and when its certificate is ready.
+ */
 const STEPS = ['/order-plz', '/certZ']
 
 describe('if the ordering balancer is killed', { tags: 'slow' }, () => {
@@ -458,7 +473,8 @@ describe('if the ordering balancer is killed', { tags: 'slow' }, () => {
       )
       const victim = balancers[index] as TierAgent
       const { pid, balancer } = await victim.status()
-      await authority.point(NAME, [2 - index]) // as a shared address would move
+      // Point the domain at the survivor, as if a virtual IP had moved.
+      await authority.point(NAME, [2 - index])
       for (const target of [pid, balancer?.haproxy.pid ?? 0]) await tier.signal(target, 'KILL')
       survivor = 2 - index
     }

@@ -1,4 +1,7 @@
-/** Hundreds of names, with real agents, HAProxy and pebble. And deploys beside the connections of others. */
+/**
+ * Tests certificates for hundreds of domains, with real agents, HAProxy and the Pebble ACME server.
+ * Also checks that deploys don't reload HAProxy.
+ */
 import { KeyObject } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -22,7 +25,7 @@ const BALANCER_KEY = Buffer.alloc(32, 9).toString('base64')
 const namesOf = (count: number, pattern: string) =>
   Array.from({ length: count }, (_, index) => pattern.replace('#', String(index)))
 
-/** Spreads the names over pools. */
+/** Returns `balancer` settings that spread the domains in `names` over `poolCount` pools. */
 function balancerOf(tier: Tier, host: number, names: readonly string[], poolCount = 1) {
   const domainsOf = (pool: number) => names.filter((_, index) => index % poolCount === pool)
   const pools = namesOf(poolCount, 'app#').map((name, pool) => [
@@ -51,7 +54,10 @@ function changeBalancer({ directory }: TierAgent, balancer: object): void {
   writeFileSync(path, JSON.stringify({ ...JSON.parse(readFileSync(path, 'utf8')), balancer }))
 }
 
-/** Makes a handshake as a browser does. */
+/**
+ * Returns true if a TLS handshake for `servername` succeeds with a valid certificate, as it would in a
+ * browser.
+ */
 async function isServed(ip: string, ca: string, servername: string): Promise<boolean> {
   const socket = connect({ host: ip, port: 443, servername, ca })
   const isValid = await once(socket, 'secureConnect').then(Boolean, () => false)
@@ -89,7 +95,11 @@ test('names come and go with their certificates, without a reload', { tags: 'slo
   expect(await isServed(ip, root, 'b.test')).toBe(true)
 })
 
-/** Gives `lb-2` a certificate for each name, as if it had ordered them. @returns the root that has signed them */
+/**
+ * Saves a certificate for each domain in the state directory of `lb-2`, as if that load balancer had
+ * ordered them.
+ * @returns The root certificate that signed them, in PEM format.
+ */
 async function saveCertificates(
   tier: Tier,
   directory: string,
@@ -133,7 +143,8 @@ test('a running balancer copies 500 certificates without a reload, and serves th
   const acme = { directory: `https://${tier.ip(9)}/dir`, ca: join(tier.directory, 'root.pem') }
   const root = await saveCertificates(tier, acme.directory, names)
   writeFileSync(acme.ca, root)
-  await using _dns = await TestAuthority.start(tier) // answers the self-checks
+  // Only needed for its DNS server, which the self-checks query.
+  await using _dns = await TestAuthority.start(tier)
   const first = startBalancer(tier, 1, acme, names, 50)
   const status = await eventually(() => first.status(), Boolean)
   expect(sentencesIn(status).filter(text => text.includes('customer')).length).toBeLessThan(12)
@@ -233,7 +244,8 @@ test('a deploy with replicas, assets and an error page reloads nothing, and neit
     )
     writeFileSync(join(fleet.folderOf('shop'), 'sorry.html'), 'Back soon')
     fleet.commit('shop', version)
-    const { output } = await fleet.muster('shop', ['deploy']) // its own request fails: the names are not in DNS
+    // The deploy's own test request fails, because the domains aren't in DNS.
+    const { output } = await fleet.muster('shop', ['deploy'])
     const served = await fleet.tier.exec(
       'curl',
       '-s',

@@ -1,4 +1,7 @@
-/** `muster import` of the files in this directory. `traffic.test.ts` also sends requests. */
+/**
+ * Runs `muster import` on the sample files in this directory. `traffic.test.ts` goes further, and sends
+ * requests.
+ */
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
@@ -15,7 +18,7 @@ import { Tier } from '../../harness/tier.ts'
 import { hostWith } from '../../support/import-host.ts'
 import { CONFIGS, expectationsOf, openSite, outcomeOf } from './site.ts'
 
-/** Returns the file that HAProxy gets while each pool has one member. */
+/** Imports `file`, and returns the HAProxy configuration that results when each pool has one server. */
 async function renderImported(file: SourceFile): Promise<string> {
   const { template: source, pools = new Map() } = importFile(file, hostWith())
   const { config: _, ...settings } = balancer.parse({ pools: Object.fromEntries(pools) })
@@ -24,7 +27,9 @@ async function renderImported(file: SourceFile): Promise<string> {
   return (await filesOf({ ...settings, ...place, template })).sample
 }
 
-/** Otherwise HAProxy reads all CA certificates of this machine at each check. */
+/**
+ * Speeds up `haproxy -c`, which would otherwise read all of this machine's CA certificates each time.
+ */
 const QUICK = 'global\n  httpclient.ssl.verify none\n'
 
 test('HAProxy accepts all imported files, with a member in each pool', async () => {
@@ -67,7 +72,7 @@ test('the table of server options has all that HAProxy knows, each with or witho
     ([, keyword = '', value]) => SERVER_KEYWORDS.get(keyword)?.hasValue !== (value !== undefined),
   )
   expect(known.length).toBeGreaterThan(90)
-  // HAProxy's list does not show the values of these.
+  // Skip these keywords, because HAProxy's list doesn't show that they take a value.
   expect(
     wrong.map(([, keyword]) => keyword).filter(word => !/^(usesrc|set-proxy-)/.test(word ?? '')),
   ).toEqual([])

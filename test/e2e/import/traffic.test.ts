@@ -1,6 +1,6 @@
 /**
- * Stock HAProxy with the files in this directory, and Muster with what it has imported from them,
- * answer the same requests in the same way. Then a new member gets traffic.
+ * Checks that Muster, after importing each file in this directory, responds to requests in the same way
+ * as stock HAProxy does with the original file. Then checks that a new member gets traffic.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,9 +11,9 @@ import type { Tier } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 import { CONFIGS, expectationsOf, openSite, outcomeOf, SERVERS_HOST } from './site.ts'
 
-/** The address of the new member. Like all addresses of its host, it has web servers. */
+/** The address of the new member. Web servers listen on it, as on every other address of its host. */
 const NEW = '10.0.1.99'
-/** Sends each request so often that all servers of a backend answer. */
+/** How many times each request is sent, which is enough for every server of a backend to respond. */
 const TIMES = '12'
 
 type Responses = readonly (readonly string[])[]
@@ -24,7 +24,10 @@ async function ask(site: Tier, requests: readonly string[]): Promise<Responses> 
   return JSON.parse(output) as Responses
 }
 
-/** Waits until a frontend listens, or until none does. */
+/**
+ * Waits until the frontend for `request` accepts connections or, if `isServing` is false, until it
+ * refuses them.
+ */
 async function untilListens(site: Tier, isServing: boolean, request = ''): Promise<void> {
   await eventually(
     () => ask(site, [request]),
@@ -39,7 +42,10 @@ async function startServers(site: Tier): Promise<void> {
   await servers.untilOutput('all listen')
 }
 
-/** Starts an agent with the imported files. @returns its settings */
+/**
+ * Starts an agent with the imported files.
+ * @returns The parsed agent's configuration.
+ */
 function startMuster(site: Tier, directory: string, env: Readonly<Record<string, string>>) {
   const file = join(directory, 'muster.yaml')
   const places = ['-bind', '10.0.0.1', '-state-dir', join(directory, 's')]

@@ -1,4 +1,7 @@
-/** `muster logs --all-hosts --grep ID` finds a request, and what the application wrote about it. */
+/**
+ * Checks that `muster logs --all-hosts --grep ID` finds a request, and what the application logged
+ * about it.
+ */
 import { expect, test } from 'vitest'
 import type { HostLine } from '../../../src/cli/client/log-source.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
@@ -6,7 +9,10 @@ import { MUSTER } from '../../harness/programs.ts'
 import { Tier, untilReady } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 
-/** Writes the id of each request for `/pay`. Then it writes two pages of other lines, which a search must pass. */
+/**
+ * An application that logs the ID of each request for `/pay`. It then logs two pages of filler lines,
+ * which a search has to get past.
+ */
 const APP = `require('http').createServer((request, response) => {
   if (request.url === '/pay') console.log('paid [' + request.headers['x-request-id'] + ']\\n' + ('.'.repeat(999) + '\\n').repeat(600))
   response.end()
@@ -48,7 +54,7 @@ test('logs --all-hosts --grep finds a request and the lines of the application, 
   expect(newest.map(({ line }) => line)).toEqual(ids.slice(1).map(id => `paid [${id}]`))
   expect(await search('paid.*')).toEqual([])
   await expect(search('')).rejects.toThrow('the text for --grep must contain')
-  // The agent filters, not the command.
+  // The filtering happens in the agent, not in the command.
   expect((await apiRequest(web.socket, 'GET /v1/logs', { grep: 'nothing' })).lines).toEqual([])
 
   const options = ['-f', '--all-hosts', '--grep', 'paid [', '--socket', lb.socket]

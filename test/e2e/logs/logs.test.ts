@@ -1,4 +1,7 @@
-/** `muster logs -f --all-hosts` over three hosts, while a service, an agent and a cable break. */
+/**
+ * Runs `muster logs -f --all-hosts` across three hosts, while a service, an agent and a network link
+ * fail.
+ */
 // @module-tag slow
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -8,12 +11,14 @@ import { MUSTER } from '../../harness/programs.ts'
 import { linesOf, Tier, type TierAgent } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 
-/** Prints its pid, a number and the time, 20 times a second. */
+/** A service that prints its PID and a counter 20 times a second. */
 const TALKER = `let n = 0; setInterval(() => console.log(process.pid, ++n), 50)`
 const services = { web: { command: [process.execPath, '-e', TALKER], restart: { min: '100ms' } } }
 const encrypt = Buffer.alloc(32, 7).toString('base64')
 
-/** Follows the logs of all hosts, as an operator on this agent's host does. */
+/**
+ * Runs `muster logs -f --all-hosts` against this agent, as an operator would, and collects the output.
+ */
 function followLogs(tier: Tier, { socket }: TierAgent) {
   const options = ['-f', '--all-hosts', '--since', '1h', '-o', 'json', '--socket', socket]
   const { child } = tier.run('follower', [process.execPath, MUSTER, 'logs', 'web', ...options])
@@ -83,5 +88,5 @@ test('logs -f --all-hosts shows each line of three hosts, and after an outage th
     expect(shown).toEqual(written(host).slice(0, shown.length))
   }
   expect(follower.messages().match(/does not answer|is not responding/g)).toHaveLength(2)
-  expect(runsOnFirst()).toBe(2) // the killed service has run again
+  expect(runsOnFirst()).toBe(2) // The killed service was restarted once.
 })

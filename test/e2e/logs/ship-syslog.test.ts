@@ -13,7 +13,7 @@ import { eventually, until } from '../../harness/wait.ts'
 /** Prints `line 1`, `line 2` and so on, about 200 a second. */
 const COUNTER = `let n = 0; setInterval(() => console.log('line', ++n), 5)`
 
-/** The numbers from 1 to `last` that rsyslog does not have. */
+/** Returns the line numbers from 1 to `last` that rsyslog has not received. */
 function missingIn(rsyslog: Rsyslog, last: number): number[] {
   const found = new Set(readFileSync(rsyslog.file, 'utf8').match(/(?<=\] ?\tline )\d+$/gm))
   return Array.from({ length: last }, (_, i) => i + 1).filter(number => !found.has(String(number)))
@@ -39,7 +39,8 @@ test('by RELP, rsyslog gets each line of a service, although rsyslog and the age
   }
   await untilAllHaveArrived()
 
-  // The lines of this time reach the kernel, but never rsyslog. TCP would lose them.
+  // Lines sent while rsyslog is frozen reach the kernel, but never rsyslog. With plain TCP, they would
+  // be lost.
   rsyslog.signal('SIGSTOP')
   await untilMoreIsWritten()
   await untilMoreIsWritten()
@@ -64,10 +65,10 @@ test('by RELP, rsyslog gets each line of a service, although rsyslog and the age
   )
 })
 
-/** The programs that the image `muster-small` has. */
+/** The programs that the `muster-small` image contains. */
 const PROGRAMS = 'sh dd env flock mkfifo fallocate getent id setpriv'
 
-/** Makes an image like `muster-small` from the programs of this machine. */
+/** Builds an image like `muster-small` from this machine's programs. */
 function importImage(engine: TestEngine, name: string): void {
   const root = join(engine.directory, name)
   mkdirSync(join(root, 'tmp'), { recursive: true })
@@ -95,7 +96,8 @@ test('a container that is stopped and removed has all its lines in rsyslog, its 
   )
   await until(() => missingIn(rsyslog, 100).length === 0)
 
-  await promisify(execFile)('docker', ['-H', `unix://${engine.socket}`, 'stop', 'web']) // may take its 10 s
+  // This can take Docker's full stop timeout of 10 s.
+  await promisify(execFile)('docker', ['-H', `unix://${engine.socket}`, 'stop', 'web'])
   engine.docker('rm web')
 
   const last = rsyslog.messages().find(({ text }) => text.startsWith('last '))

@@ -1,4 +1,7 @@
-/** The way of all logs to a sink, with whole agents. Each kind of sink has tests of its own. */
+/**
+ * Tests shipping all kinds of logs to a log sink, with complete agents. Each kind of sink also has its
+ * own tests.
+ */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -23,7 +26,8 @@ const services = { counter: { command: ['sh', '-c', COUNTER] } }
 
 function recordsIn(path: string): Shipped[] {
   const lines = existsSync(path) ? readFileSync(path, 'utf8').split('\n').slice(0, -1) : []
-  return lines.filter(line => line.endsWith('}}')).map(line => JSON.parse(line)) // a kill can cut a line
+  // Skip incomplete lines, because a kill can truncate a line.
+  return lines.filter(line => line.endsWith('}}')).map(line => JSON.parse(line))
 }
 
 function textsIn(path: string, dataset: string): string[] {

@@ -1,4 +1,7 @@
-/** An operator sees a log sink that refuses: on its host, and on the balancer. */
+/**
+ * Checks that a log sink that rejects logs is reported, both on the affected host and on the load
+ * balancer.
+ */
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'

@@ -1,4 +1,4 @@
-/** Pools whose servers come from a real name server, or from a command. */
+/** Tests pools whose servers come from a real DNS server, or from a command. */
 import { renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -7,7 +7,10 @@ import { askMany, LONG_TIMEOUT_CHECK, poolOf, Tier } from '../../harness/tier.ts
 import { eventually } from '../../harness/wait.ts'
 import { registryConformance, untilServing, untilAlert } from '../../support/registry-conformance.ts'
 
-/** The part of a rig for a system that has one list of hosts. */
+/**
+ * Returns the rig functions that add and remove servers, for a provider that is a single list of IP
+ * addresses. `write` is called with the whole list after each change.
+ */
 function listedHosts(tier: Tier, write: (ips: string[]) => Promise<void> | void) {
   const hosts = new Set<number>()
   const update = async () => await write([...hosts].map(host => tier.ip(host)))

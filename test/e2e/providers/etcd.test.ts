@@ -1,4 +1,7 @@
-/** The provider `etcd` behind a real balancer. test/slow/etcd.test.ts has its logins and failures. */
+/**
+ * Tests the `etcd` provider with a real load balancer. Logins and failures are tested in
+ * `test/slow/etcd.test.ts`.
+ */
 import { Etcd } from '../../harness/etcd.ts'
 import { registryConformance } from '../../support/registry-conformance.ts'
 

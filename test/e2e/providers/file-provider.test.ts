@@ -1,4 +1,4 @@
-/** A pool that takes its servers from a file, on a real HAProxy and under load. */
+/** Tests a pool whose servers are listed in a file, with a real HAProxy under load. */
 import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -28,12 +28,18 @@ function writeList(tier: Tier, name: string, hosts: readonly number[], labels = 
   return path
 }
 
-/** Starts a balancer. Its configuration file is in a directory below the lists. */
+/**
+ * Starts a load balancer. Its configuration file is one directory below the server lists, so the paths
+ * in `from` begin with `../`.
+ */
 function balancerWith(tier: Tier, from?: object): TierAgent {
   return tier.balancer({}, {}, undefined, { pools: { web: { check: LONG_TIMEOUT_CHECK, from } } })
 }
 
-/** Waits until the pool has only these servers, and all take traffic. A number is a host of a list. */
+/**
+ * Waits until the pool has exactly these servers, and all are in rotation. A number stands for the
+ * listed server on that host, and a string is a member's name.
+ */
 async function untilPool(tier: Tier, balancer: TierAgent, ...servers: (number | string)[]) {
   const names = servers.map(server => (typeof server === 'number' ? address(tier, server) : server))
   await untilReady(balancer, names.sort())
@@ -90,7 +96,8 @@ test.concurrent('servers come and go by a file, a broken file changes nothing, a
   await tier.ask(balancer, 'drain', '--undo', tier.ip(4))
   await untilPool(tier, balancer, 3, 4)
 
-  // This balancer has never joined a cluster, and has lost its saved list. It removes the server all the same.
+  // The load balancer must remove the unlisted server, even though it never joined a cluster and has
+  // lost its saved list.
   await killAgent(tier, balancer)
   rmSync(join(balancer.directory, 's/lists.json'))
   writeList(tier, 'servers.json', [4])
@@ -125,7 +132,7 @@ test.concurrent('apply adds, changes and removes `from`, and members are in the 
   await untilPool(tier, balancer, 3)
   await untilAlert(balancer, /^member was not added to pool web.* cluster: true/)
 
-  writeList(tier, 'b.json', [2, 4]) // host 2 is the member's
+  writeList(tier, 'b.json', [2, 4]) // Host 2 has the same address as the member's server.
   await apply({ file: '../b.json', cluster: true })
   await untilPool(tier, balancer, 4, 'member')
   expect(await tier.ask(member, 'why', address(tier, 4))).toMatch(/listed in \S+b.json/)

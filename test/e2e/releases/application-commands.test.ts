@@ -1,4 +1,4 @@
-/** The daily commands in an application's folder, over real SSH. */
+/** Tests the everyday commands in an application's directory, over real SSH. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -7,7 +7,11 @@ import { DeployTier } from '../../harness/deploy-tier.ts'
 import { loadOn, verdictOn } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 
-/** Writes the application's file. @returns a function that runs a command in its folder, and expects an exit status */
+/**
+ * Writes the application's `muster.yaml`.
+ * @returns A function that runs a Muster command in the application's directory, checks its exit status
+ *   and returns its output.
+ */
 function setUp(fleet: DeployTier, hosts: number[]) {
   const web = { command: 'node app.js', domains: '*', ready: { http: '/up' }, env: fleet.env }
   fleet.configure('shop', hosts, { web })

@@ -1,4 +1,7 @@
-/** Backups of SQLite and of files on two hosts, with real restic. test/package/backups.ts has the database servers. */
+/**
+ * Tests backups of SQLite databases and files on two hosts, with real restic. Database servers are
+ * tested in `test/package/backups.ts`.
+ */
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect, test } from 'vitest'
@@ -7,7 +10,10 @@ import { eventually } from '../../harness/wait.ts'
 import { ACCEPT, runAccepting } from '../../support/accepting.ts'
 import { folderWith } from '../../support/folder-with.ts'
 
-/** It writes rows without a pause. The name of its database means something to a shell and to restic. */
+/**
+ * A service that inserts rows continuously. Its database's file name contains characters that are
+ * special to the shell and to restic.
+ */
 const WRITER = `{ echo 'PRAGMA journal_mode=WAL; CREATE TABLE IF NOT EXISTS rows (text);'
   while echo 'INSERT INTO rows VALUES (1);'; do sleep 0.05; done; } | sqlite3 -cmd '.timeout 5000' 'db/a [$b].db'`
 

@@ -1,4 +1,7 @@
-/** Data on two hosts; the second has a real Docker engine. The soak has a real PostgreSQL; the servers here can misbehave on demand. */
+/**
+ * Tests application data on two hosts, of which the second runs a real Docker daemon. The servers here
+ * are fakes that can misbehave on demand, while the soak test uses a real PostgreSQL.
+ */
 import { execFileSync } from 'node:child_process'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
@@ -9,7 +12,10 @@ import { ACCEPT, acceptOptionsIn, runAccepting } from '../../support/accepting.t
 import { folderWith } from '../../support/folder-with.ts'
 
 const PGDATA = '/var/lib/postgresql/data'
-/** `?+PATH` appends an x to a file, and `?PATH` reads it. */
+/**
+ * A CGI script that responds to the query `?PATH` with the contents of that file. The query `?+PATH`
+ * first appends an "x" to the file.
+ */
 const CGI = `#!/bin/sh
 path=\${QUERY_STRING#+}
 [ "$path" = "$QUERY_STRING" ] || { mkdir -p "$(dirname "$path")" && printf x >>"$path"; }
@@ -21,14 +27,17 @@ require('http').createServer(({ url }, response) => {
   if (query[0] === '+') fs.mkdirSync(dirname(path), { recursive: true }), fs.appendFileSync(path, 'x')
   response.end(fs.existsSync(path) ? fs.readFileSync(path) : '')
 }).listen(process.env.PORT)`
-/** It notes its start and its slow end in the volume. */
+/**
+ * A fake PostgreSQL that records each start and each stop in its volume. It takes a second to stop,
+ * unless `STOP_SECONDS` is set.
+ */
 const DATABASE = `#!/bin/sh
 mkdir -p $PGDATA/global && cd $PGDATA && touch global/pg_control
 case $VERSION in bad | hung) rm rows; echo 'FATAL: wrong format'; [ $VERSION = bad ] && exit 1; exec sleep 600 ;; esac
 echo "start $VERSION" >>rows
 trap 'sleep \${STOP_SECONDS:-1}; echo end >>rows; exit' TERM
 httpd -f -p 80 & wait`
-/** It saves only when it stops. */
+/** A fake Redis that only saves its data when it stops. */
 const REDIS = `#!/bin/sh
 trap 'echo saved >/data/rows; exit' TERM
 httpd -f -p 80 & wait`
@@ -79,7 +88,10 @@ function application(name: string) {
   fleet.commit(name, 'v1')
   return {
     muster,
-    /** Only one application at a time can have any host name. */
+    /**
+     * Returns the application's route, and removes the application after the test, because only one
+     * application at a time can use the domain `*`.
+     */
     get domains() {
       onTestFinished(async () => void (await muster(0, 'deploy', '--remove', ACCEPT)))
       return `*/cgi-bin/f/${name}`
@@ -89,7 +101,10 @@ function application(name: string) {
       return muster(status, 'deploy', '--canary-time', '0', ...args)
     },
     ask: (query: string) => sh(`curl -sS '${fleet.tier.site}cgi-bin/f/${name}?${query}'`),
-    /** Returns `PATH:LINE` for each line of each file in the snapshots that are directories. */
+    /**
+     * Returns `PATH:LINE` for each line of each file in the host's snapshots that were made for
+     * `reason`. Only snapshots that are stored as directories are searched.
+     */
     kept: (host: number, reason = 'set-aside') =>
       sh(`cd ${fleet.tier.directory}/host-${host}/s/apps/${name}/volumes/snapshots || exit 0
         for file in $(grep -ls '"${reason}"' */snapshot.json); do (cd "\${file%/*}/files" && grep -r . .); done; :`),
@@ -307,11 +322,13 @@ test('the data of a removed application outlasts a prune of Docker', async () =>
   expect(await muster(2, 'deploy', '--remove')).toContain('WITHOUT these files')
   await muster(0, 'deploy', '--remove', ACCEPT)
   await engines.docker(2, 'container', 'prune', '-f')
-  await engines.docker(2, 'volume', 'rm', 'books_data') // a prune does that only before Docker 23, or with --all
+  // Remove the volume explicitly, because a prune only removes it before Docker 23, or with `--all`.
+  await engines.docker(2, 'volume', 'rm', 'books_data')
 
   expect(await deploy(services, 2)).toContain('muster restore --volume data')
   await muster(0, 'restore', '--volume', 'data', '--yes')
-  expect(rowsOf('books_data')).toBe('start 1, end, start 1, end, start 1') // the second start is the check
+  // The second start is the check of the restored data.
+  expect(rowsOf('books_data')).toBe('start 1, end, start 1, end, start 1')
   expect(kept(2)).toContain('/data/a:x')
 })
 
@@ -328,7 +345,7 @@ test('nothing starts on a lost volume, even after a failed import, and its last 
   await deploy({ web })
   ask('+/x/one')
   await muster(0, 'backup')
-  // The agent may start a new container between these two commands.
+  // Retry, because the agent may start a new container between these two commands.
   await eventually(async () => {
     await engines.docker(2, 'rm', '-f', await containerOf('photos_web')).catch(() => undefined)
     return await engines.docker(2, 'volume', 'rm', 'photos_a')
@@ -474,7 +491,8 @@ test('a database has its files of settings and its secrets, and no other commit 
         'grep -rls first-password /run/state/apps/crm || echo none',
       )
   expect(await search(2, 'root')).toContain('/secrets/')
-  expect(await search(1, 'root')).toContain('/releases/') // it is the backup host
+  // Host 1 has the secret because it is the backup host.
+  expect(await search(1, 'root')).toContain('/releases/')
   expect([await search(1, 'muster-crm'), await search(2, 'muster-crm')].join('')).toMatch(
     /^(none\s*){2}$/,
   )
@@ -516,7 +534,8 @@ test('a host that only serves a static site has only its folder', async () => {
   expect(await muster(0, 'run', 'site', '--', 'sh', '-c', 'echo *')).toMatch(/^dist out$/m)
 })
 
-// This comes last. A new application with such a volume would pass for the removed one.
+// This test must come last, because a later application with such a volume would be mistaken for the
+// removed one.
 test('a volume outlasts a removal, and only the command for that deletes it', async () => {
   const { deploy, muster } = application('mail')
   const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }

@@ -1,4 +1,6 @@
-/** A deploy judges a release by Muster's own requests, and by those of visitors. */
+/**
+ * Checks that a deploy judges a release both by Muster's test requests and by requests from clients.
+ */
 import { request } from 'node:http'
 import { expect, test } from 'vitest'
 import { DeployTier } from '../../harness/deploy-tier.ts'
@@ -7,7 +9,7 @@ import { eventually } from '../../harness/wait.ts'
 import { poll } from '../../../src/base/tools/index.ts'
 
 const SLOW = { tags: 'slow' }
-/** A bad release ends this watch, however busy the machine is. */
+/** Makes the canary check so long that a bad release fails it, however busy the machine is. */
 const UNTIL_FAILURE = ['--canary-time', '10m']
 
 interface Shop {
@@ -18,7 +20,7 @@ interface Shop {
 
 async function openShop(hosts: number[]) {
   const fleet = await DeployTier.open(hosts)
-  /** Deploys a version, and expects this exit status. @returns the output */
+  /** Deploys `version`, checks that the command exits with `status`, and returns its output. */
   const deploy = async (version: string, status: number, shop: Shop = {}, args: string[] = []) => {
     const { name = 'web', web, balancer } = shop
     const service = { command: 'node app.js', domains: '*', ready: { http: '/up' }, env: fleet.env }
@@ -36,7 +38,11 @@ async function openShop(hosts: number[]) {
   return { fleet, deploy, untilServing }
 }
 
-/** Sends requests until it is disposed. @param from the addresses that the trusted proxy names */
+/**
+ * Keeps sending requests until the result is disposed.
+ * @param from The client addresses, which are sent in `X-Forwarded-For` as a trusted proxy would send
+ *   them.
+ */
 function visit({ tier }: DeployTier, method: string, path: string, from = ['192.0.2.1']) {
   const ended = new AbortController()
   const send = (address: string) =>
@@ -63,7 +69,8 @@ test(
   async () => {
     const { fleet, deploy, untilServing } = await openShop([1])
     await using _fleet = fleet
-    expect(await deploy('v1-errors', 1)).toContain('warning: GET / of "*" answers 500') // status 1: the laptop sees it, too
+    // The exit status is 1, because the request from the user's machine gets the 500 too.
+    expect(await deploy('v1-errors', 1)).toContain('warning: GET / of "*" answers 500')
     expect(await deploy('v2', 0)).toContain('GET / of "*" answers 200')
     const output = await deploy('v3-errors', 1)
     expect(output).toContain('web: GET / of "*" answers 500 in the new release, and 200 in the old one')

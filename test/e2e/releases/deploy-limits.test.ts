@@ -1,4 +1,7 @@
-/** An application's file reaches only its own folder and names, and each host gets only the secrets that it uses. */
+/**
+ * Checks that an application's `muster.yaml` can only affect its own directory and domains, and that
+ * each host only gets the secrets that it uses.
+ */
 import { execFileSync } from 'node:child_process'
 import { X509Certificate } from 'node:crypto'
 import { once } from 'node:events'

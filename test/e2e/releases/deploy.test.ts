@@ -1,4 +1,7 @@
-/** `muster deploy` over real SSH, while hosts come and go. `test/main/deploy.test.ts` has the usual case. */
+/**
+ * Tests `muster deploy` over real SSH, while hosts are added or fail. The usual case is tested in
+ * `test/main/deploy.test.ts`.
+ */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { get } from '../../../src/sandbox/drivers/get.ts'
@@ -20,7 +23,8 @@ test('errors, a repeat, a new host, a way back and a removal end as the user exp
 }, async () => {
   await using fleet = await openShop([1, 2, 3], [1, 2], { scale: 3 })
   await deploy(fleet)
-  const pids = await pidsOn(fleet, 2, 'shop_jobs') // only the first host tries the worker
+  // A failed release must not restart this worker, because only the first host tries the new worker.
+  const pids = await pidsOn(fleet, 2, 'shop_jobs')
   expect(await deploy(fleet)).toContain('nothing to do')
   {
     await using _load = loadOn(fleet.tier)
@@ -40,7 +44,7 @@ test('errors, a repeat, a new host, a way back and a removal end as the user exp
   fleet.configure('shop', [1, 2, 3], servicesOf(fleet, { scale: 3 }))
   await deploy(fleet)
   await untilAllRun(fleet, [1, 2, 3], 'v3')
-  // The new host has never built v1, but old pages can ask it.
+  // The new host never built v1, but it needs v1's assets because old pages can still request them.
   const script = ['run', 'web', '--host', fleet.tier.ip(3), '--', 'test', '-e', 'assets/v1.js']
   expect(await fleet.muster('shop', script)).toMatchObject({ status: 0 })
   expect(await pidsOn(fleet, 2, 'shop_jobs')).toEqual(jobs)
@@ -78,12 +82,14 @@ test('a host that has missed a deploy serves and works no more, until the next d
     ({ summary }) =>
       summary?.status === 'degraded' && summary.headline.endsWith('host-2 missed a deploy of shop.'),
   )
-  // A restart changes no number of an application, so it does not admit the old release.
+  // A restart doesn't change the application's deploy number, so it must not put the outdated release
+  // in rotation.
   const restart = ['restart', 'shop_web', '--all-hosts']
   await expect(fleet.tier.ask(fleet.agent(1), ...restart)).rejects.toThrow('host-2 is still waiting')
   expect(await askMany(fleet.tier.site, 30)).toEqual(['v2'])
   const history = await fleet.tier.ask(fleet.agent(2), 'history', 'shop_jobs', '-o', 'json')
-  expect(history.match(/"after": "starting"/g)).toHaveLength(1) // the old worker has not run for a moment
+  // The outdated worker didn't start again, not even briefly.
+  expect(history.match(/"after": "starting"/g)).toHaveLength(1)
   expect(await pidsOn(fleet, 2, 'shop_jobs')).toEqual([])
 
   const pids = await pidsOn(fleet, 1)
@@ -146,7 +152,8 @@ test('two deploys at once take turns, and two applications neither touch nor rea
   await deploy(fleet)
   expect(await deploy(fleet, [], 2, 'blog')).toContain('already routed to pool')
   fleet.configure('blog', [1, 2], servicesOf(fleet, { domains: 'http://blog.test' }))
-  expect(await deploy(fleet, [], 1, 'blog')).toContain('does not work from your machine') // DNS lacks it
+  // The domain isn't in DNS.
+  expect(await deploy(fleet, [], 1, 'blog')).toContain('does not work from your machine')
   const pids = await pidsOn(fleet, 1, 'blog_web')
 
   await using load = loadOn(fleet.tier)

@@ -1,4 +1,7 @@
-/** A first deploy with the proposed file, over real SSH. `test/package/gallery.ts` has the real frameworks. */
+/**
+ * Tests a first deploy with the generated `muster.yaml`, over real SSH. Real frameworks are tested in
+ * `test/package/gallery.ts`.
+ */
 import { execFileSync, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { cpSync, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -11,7 +14,7 @@ import { eventually } from '../../harness/wait.ts'
 import { shellQuote } from '../../../src/base/tools/index.ts'
 import { folderWith } from '../../support/folder-with.ts'
 
-/** Its lock keeps a second process from starting, as that of a database does. */
+/** An API server that holds a lock, as a database does, so that a second process can't start. */
 const SERVER = `const fs = require('fs')
 const file = 'notes.db'
 fs.appendFileSync(file, '')
@@ -77,7 +80,7 @@ test('the proposed file serves a static site, and an API whose data stays on its
   expect(first, 'the address continues a line of progress').toMatch(/(\n|\[K)http:\/\/\S+\r\n/)
   expect(readFileSync(path, 'utf8')).toContain('COLOR: blue')
 
-  // P27: until the files are in a volume, no command reports that all is well.
+  // Until the files are in a volume, no command may report that everything is fine (P27).
   await fetch(`${site}api`, { method: 'POST' })
   expect(await deploy(0)).toMatch(/NO BACKUP[^]*data: \[notes\.db, generated\]/)
   const backup = () => fleet.muster('shop', ['backup'])
@@ -150,7 +153,8 @@ test('the proposed file serves a static site, and an API whose data stays on its
     /No volume can keep \/tmp\/shop\/orders.db.*FIRST change the application/,
   )
 
-  // A second clone must not give new secrets to the application, nor to the data that it has left.
+  // Deploying from a second clone must not generate new secrets while the application, or the data that
+  // it left behind, is still on a host.
   const secrets = join(folder, '.env.muster')
   const kept = readFileSync(path)
   const expectNoNewSecret = async () => {
@@ -237,7 +241,7 @@ test('files that two hosts have written are kept from one, and saved from the ot
   const backup = await fleet.muster('shop', ['backup'])
   expect(backup.status, backup.output).toBe(0)
 
-  // A search that fails must not pass for one that found nothing.
+  // If the search for written files fails, that must not be mistaken for finding no files.
   await fleet.muster('shop', ['run', 'web', '--', 'sh', '-c', 'touch $(seq -f note-%g.txt 1001)'])
   expect(await fleet.muster('shop', ['backup'])).toMatchObject({
     status: 1,
@@ -245,7 +249,10 @@ test('files that two hosts have written are kept from one, and saved from the ot
   })
 })
 
-/** Deploys in a terminal. Each step waits for a question, and presses keys. */
+/**
+ * Runs a deploy in a terminal, and returns its output. Each step waits for a question, and then sends
+ * its keystrokes.
+ */
 async function answerIn(fleet: DeployTier, status: number, args: string[], steps: Steps) {
   const line = fleet
     .commandOf('shop', ['deploy', '--canary-time', '0', ...args])

@@ -1,6 +1,7 @@
 /**
- * Outages that leave the servers healthy, and healthy sites that are hard to probe. Each row is an application of its
- * own on one real host, whose name resolves as the row says, both there and on the operator's machine.
+ * Tests outages during which the servers stay healthy, and healthy sites that are hard to probe. Each
+ * row is a separate application on one real host. Its domain resolves as the row specifies, both on
+ * that host and on the user's machine.
  * @module-tag slow
  */
 import { execFileSync } from 'node:child_process'
@@ -14,20 +15,34 @@ import { DeployTier } from '../../harness/deploy-tier.ts'
 import { TestProcess } from '../../harness/test-process.ts'
 import { eventually } from '../../harness/wait.ts'
 
-/** `direct` is the load balancer. `old` is another server, and `dead` is an address at which nothing listens. */
+/**
+ * What a domain can resolve to. `direct` is the load balancer, `old` is another server, and `dead` is
+ * an address at which nothing listens.
+ */
 type Address = 'direct' | 'cdn' | 'firewall' | 'old' | 'dead' | 'ipv6' | 'brokenCdn'
 type Status = 'ok' | 'degraded' | 'outage' | 'unknown'
 
 interface Row {
   readonly title: string
-  /** The application's behaviour: see `APPLICATION`. It begins after the site has worked for a while. */
+  /**
+   * How the application behaves, as implemented in `APPLICATION`. The mode takes effect after the site
+   * has worked for a while.
+   */
   readonly mode?: string
-  /** The addresses of the name: at first, and then. Default: `direct`. */
+  /**
+   * The addresses that the domain resolves to initially and, optionally, after DNS changes. Defaults to
+   * `direct`.
+   */
   readonly dns?: readonly [first: readonly Address[], then?: readonly Address[]]
-  /** The addresses that the load balancer gets instead. */
+  /**
+   * The addresses that the domain resolves to on the load balancer's host, if they differ from `dns`.
+   */
   readonly inside?: readonly Address[]
   readonly status: Status
-  /** The status on the dashboard. Default: the same. `notify` runs unless it is `ok`. */
+  /**
+   * The expected status on the dashboard. Defaults to `status`. The `notify` command is expected to run
+   * unless this status is `ok`.
+   */
   readonly dashboard?: Status
 }
 
@@ -66,7 +81,7 @@ const ROWS: Record<string, Row> = {
   broken: { title: 'the login page returns 500 (O36)', mode: 'broken', status: 'outage' },
   closed: { title: 'the port closes (O37)', dns: [['firewall']], status: 'outage' },
   dead: { title: 'DNS points to a dead address (O38)', dns: [['direct'], ['dead']], status: 'outage' },
-  // These are from public reports.
+  // The following cases come from public bug reports and post-mortems.
   hosts: {
     title: 'ALLOWED_HOSTS makes every page a 400 (linuxserver/docker-healthchecks#120)',
     mode: 'refuses',
@@ -121,7 +136,8 @@ beforeAll(async () => {
   fleet = await DeployTier.open([1], { notify: 'cat >>/run/test/messages' })
   writeFileSync(pathOf('messages'), '')
   writeFileSync(pathOf('app.cjs'), APPLICATION)
-  // Without a DNS server, a name that /etc/hosts lacks must count as unknown, and not as unanswered.
+  // Resolve domains from files only. There is no DNS server, so a domain that isn't in `/etc/hosts`
+  // would otherwise look like a DNS failure instead of an unknown domain.
   const onlyFiles = 'passwd: files\ngroup: files\nhosts: files\n'
   writeFileSync(pathOf('hosts.nss'), onlyFiles)
   await fleet.machines.processes(1).exec('sh', '-c', 'printf %s "$0" >/etc/nsswitch.conf', onlyFiles)
@@ -142,7 +158,8 @@ beforeAll(async () => {
   servers.get('firewall')?.close().closeAllConnections()
   const failing = Object.keys(ROWS).filter(name => ROWS[name]?.status !== 'ok')
   const hasAll = (text: string) => failing.every(name => text.includes(urlOf(name)))
-  await eventually(readMessages, hasAll, 1_000, 300_000).catch(() => undefined) // the rows say what is missing
+  // Ignore a timeout, because the test for each row reports what is missing.
+  await eventually(readMessages, hasAll, 1_000, 300_000).catch(() => undefined)
 }, 900_000)
 
 afterAll(async () => {
@@ -219,7 +236,7 @@ async function deploy(name: string, env: object, status: number): Promise<string
   return ended.output
 }
 
-/** Runs a command with the test's own /etc/hosts. */
+/** Runs a Muster command for the application `name`, with the test's version of `/etc/hosts`. */
 async function muster(name: string, ...args: string[]) {
   const mounts = 'mount --bind "$0" /etc/hosts && mount --bind "$0.nss" /etc/nsswitch.conf && exec "$@"'
   const withHosts = ['unshare', '-m', 'sh', '-c', mounts]
@@ -258,7 +275,7 @@ async function startOtherServers(): Promise<void> {
     ) ?? []
   for (const ip of Object.values(others))
     execFileSync('ip', ['address', 'add', `${ip}/24`, 'dev', device])
-  // With a public address of its own, the load balancer knows that no router answers in its place.
+  // Give the load balancer a public address, so that it knows that no NAT router responds in its place.
   await network.exec(1, 'ip', 'address', 'add', '203.0.113.1/32', 'dev', 'lo')
 
   const forward: RequestListener = ({ url: path, headers }, response) =>

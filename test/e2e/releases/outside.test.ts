@@ -1,4 +1,7 @@
-/** `muster status` in an application's folder, and the hook's address, with real agents, HAProxy and SSH. */
+/**
+ * Tests `muster status` in an application's directory, and the address that the failover hook receives,
+ * with real agents, HAProxy and SSH.
+ */
 import { writeFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { DeployTier } from '../../harness/deploy-tier.ts'
@@ -37,7 +40,7 @@ test('the status visits each domain, wakes no service, and takes an allow list f
   expect(await muster('shop', 'status')).toMatch(/status: ok.*403 Forbidden.*without waking a service/s)
   expect(await muster('shop', 'status')).toMatch(/^web +none/m)
 
-  // The balancer is well, but the name leads elsewhere.
+  // The load balancer is healthy, but the domain points to another address.
   await deploy('blog', { web: { ...web, domains: 'http://127.0.0.9' } }, {}, 1)
   expect(await muster('blog', 'status')).toMatch(/status: outage.*127\.0\.0\.9 +no connection/s)
   expect(await muster('blog', 'doctor', 1)).toMatch(/^critical: your machine requested/m)

@@ -1,4 +1,4 @@
-/** A service's command `pre_deploy` runs once in a deploy, and only then. */
+/** Checks that a service's `pre_deploy` command runs once per deploy, and at no other time. */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { beginDeploy, migrationText, runDeploy } from '../../harness/releases.ts'
@@ -18,7 +18,10 @@ async function start(tier: Tier, host: number): Promise<TierAgent> {
   return agent
 }
 
-/** Returns the services of a release. Its worker writes each start into the file `events`. */
+/**
+ * Returns a function that builds a release's services for a host, with `script` as the `pre_deploy`
+ * command. The worker logs each of its starts to the file `events`.
+ */
 function withMigration(tier: Tier, script: string, more: object = {}) {
   const command = 'echo "start $NAME" >>events; exec sleep 600'
   return ({ name }: TierAgent) => ({

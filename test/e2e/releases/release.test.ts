@@ -1,4 +1,7 @@
-/** A release is built once and never changed, and a rollback always works. Over real SSH, to hosts whose agents run. */
+/**
+ * Checks that a release is built once and never changes, and that a rollback always works. The deploys
+ * use real SSH, to hosts whose agents are already running.
+ */
 import { randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,7 +13,10 @@ import { askMany, loadOn, verdictOn } from '../../harness/tier.ts'
 import { eventually, until } from '../../harness/wait.ts'
 
 const SLOW = { tags: 'slow' } as const
-/** Like Next.js, it puts a random id into each build. It also notes who has built, and how. */
+/**
+ * A build command that, like Next.js, puts a random ID in each build. In the file `BUILDER`, it records
+ * its user, nice value, OOM score adjustment and the files in its home directory.
+ */
 const BUILD = `node app.js build && head -c 8 /dev/urandom | od -An -tx8 >BUILD_ID &&
   echo {} >assets/.manifest-$(cat version).json && head -c 2000000 /dev/zero | openssl enc -aes-128-ctr -K 0 -iv 0 >large 2>/dev/null &&
   echo $(id -un) $(nice) $(cat /proc/self/oom_score_adj) $(find ~ -type f) >BUILDER`.replaceAll(
@@ -24,7 +30,10 @@ function configure(fleet: DeployTier, hosts: number[], web: object = {}): void {
   fleet.configure('shop', hosts, { web: { ...settings, ...web } })
 }
 
-/** Runs `deploy` or `rollback`, and expects this exit status. @returns the output */
+/**
+ * Runs `muster deploy` or `muster rollback`, checks that it exits with `status`, and returns its
+ * output.
+ */
 async function muster(fleet: DeployTier, args: string[], status = 0, secret = 'first-secret') {
   const ended = await fleet.muster('shop', [...args, '--canary-time', '0'], { SHOP_SECRET: secret })
   expect(ended.status, ended.output).toBe(status)
@@ -36,7 +45,7 @@ async function deploy(fleet: DeployTier, version: string, status = 0) {
   return await muster(fleet, ['deploy', '--verbose'], status)
 }
 
-/** Runs a script as the application. @returns its output */
+/** Runs a shell script as the application on `host`, and returns its output. */
 async function asApplication(fleet: DeployTier, host: number, script: string) {
   const words = ['run', 'web', '--host', fleet.tier.ip(host), '--', 'sh', '-c', script]
   return (await fleet.muster('shop', words)).output.replace('application shop\n', '').trim()
@@ -86,7 +95,7 @@ test(
     expect(await asApplication(fleet, 3, 'cat version')).toBe('v2')
     expect(await verdictOn(fleet.tier, load)).toMatchObject({ lost: 0, doubled: 0 })
 
-    // The host that has built dies, and leaves the file.
+    // The host that built the releases dies, and is removed from `muster.yaml`.
     await fleet.machines.cutPower(2)
     configure(fleet, [1, 3])
     await muster(fleet, ['rollback'])
@@ -95,7 +104,10 @@ test(
   },
 )
 
-/** It changes all that it reaches, and leaves a process that goes on doing so, and that looks for secrets. */
+/**
+ * A script that acts as an intruder. It modifies everything it can reach, and leaves a background
+ * process that keeps doing so and collects secrets.
+ */
 const INTRUDER = `cat >"$DATA_DIR/intruder.sh" <<'END'
 while :; do
   for folder in . /run/state/apps/shop/*/app /run/state/apps/shop/*/*/files /proc/[0-9]*/cwd; do
@@ -118,7 +130,8 @@ test.for(['an overlay', 'a copy'])(
     const planted = 'cat version; ls assets/planted.js ~/.npmrc "$TMPDIR/x" 2>/dev/null'
     configure(fleet, [1, 2])
     await deploy(fleet, 'v0')
-    // An overlay cannot lie on another one, as in a container.
+    // Force Muster to use a copy by putting the layers on an overlay, as in a container. An overlay
+    // can't be created on top of another overlay.
     const nest = `cd /run/state && mkdir -p up work && mount -t overlay overlay apps/shop/layers \
       -o lowerdir=/run/state/apps/shop/layers,upperdir=/run/state/up,workdir=/run/state/work`
     if (kind === 'a copy') await host(nest)
@@ -144,7 +157,7 @@ test.for(['an overlay', 'a copy'])(
 
     await asApplication(fleet, 1, INTRUDER)
     await muster(fleet, ['rollback', ...acceptOptionsIn(await muster(fleet, ['rollback'], 2))])
-    // The intruder can outlive a deploy by a moment. Its layer is then set aside by the next one.
+    // The intruder can briefly outlive a deploy. In that case, the next deploy sets its layer aside.
     expect(
       await host('cat /run/state/apps/shop/volumes/snapshots/*/files/code/shop.sqlite3'),
     ).toContain('rows\n')

@@ -16,7 +16,7 @@ test('a server with data is renamed under load, beside another server, and no wr
   await using load = loadOn(fleet.tier, { inFlightMax: 10_000, timeoutMs: 90_000 })
   await load.untilServed('v1')
 
-  // The start takes longer than the default of `hold.time`.
+  // The new service takes longer to start than the default `hold.time`.
   fleet.configure('shop', [1, 2], { app: { ...writer, command: 'sleep 11; exec node app.js' }, api })
   fleet.commit('shop', 'v2')
   await deploy(fleet)

@@ -1,4 +1,4 @@
-/** Deploys of an application whose service has `scale`. */
+/** Tests deploys of an application whose service has `scale`. */
 import { expect, test } from 'vitest'
 import { beginDeploy, migrationText, runDeploy } from '../../harness/releases.ts'
 import {
@@ -15,7 +15,10 @@ import { eventually } from '../../harness/wait.ts'
 
 const SLOW = { tags: 'slow' }
 
-/** Starts a balancer and hosts without services. A server of `version` names that version in each response. */
+/**
+ * Starts a load balancer and `count` hosts without services. The returned `version(name)` builds a
+ * release's services, whose servers report `name` in each response.
+ */
 async function standUp(
   tier: Tier,
   count: number,
@@ -42,7 +45,7 @@ async function complete(...args: Parameters<typeof runDeploy>): Promise<void> {
   expect(end, JSON.stringify({ error, events })).toBe('done')
 }
 
-/** Waits for a condition that costs the agents some work. */
+/** Waits for a condition that is expensive for the agents to check. */
 async function until(isSo: () => boolean | Promise<boolean>): Promise<void> {
   await eventually(isSo, Boolean)
 }
@@ -91,7 +94,7 @@ test(
     const [current, outdated] = hosts as [TierAgent, TierAgent]
     await complete(hosts, version('v1'))
     await untilServing(lb, hosts, 2)
-    await tier.signal(outdated.name, 'KILL') // its replica runs on
+    await tier.signal(outdated.name, 'KILL') // The host's replica keeps running.
     await until(async () => (await lb.status()).members.failed === 1)
     await complete([current], version('v2'))
     await until(async () => (await poolOf(lb)).some(({ why }) => why?.code === 'outdated'))

@@ -1,11 +1,11 @@
-/** `muster deploy` with workers that are slow to crash, and hosts that are slow to work. */
+/** Tests `muster deploy` with workers that take a while to crash, and with slow hosts. */
 import { expect, test } from 'vitest'
 import { DeployTier } from '../../harness/deploy-tier.ts'
 import { askMany, loadOn, verdictOn } from '../../harness/tier.ts'
 import { eventually, until } from '../../harness/wait.ts'
 import { canLimitCpu, CpuLimits } from '../../support/cpu-limits.ts'
 
-/** The lines that would be false of hosts that are only slow. */
+/** Matches output that would be untrue of hosts that are merely slow. */
 const FALSE_LINE = /not answer|not responding|was lost|failed|rolling back$|when it is back|warning/m
 
 function servicesOf({ env }: DeployTier) {
@@ -45,7 +45,7 @@ test('no visitor sees a release whose worker crashes at its start, and only one 
   expect(deploy.output).not.toMatch(/jobs: (ready|has run)/)
   expect(await pidsOn(2)).toEqual(pids)
 
-  // The servers switch meanwhile, so they have to go back.
+  // This worker crashes only after the web servers have switched, so they have to roll back.
   fleet.commit('shop', 'v3-latejobs')
   const late = await fleet.muster('shop', ['deploy', '--canary-time', '0'])
   expect(late).toMatchObject({ status: 1, output: expect.stringContaining('jobs failed') })
@@ -71,7 +71,7 @@ test.runIf(canLimitCpu())(
     fleet.configure('shop', [1, 2], servicesOf(fleet))
     await deploy('shop', 'v1')
     await using load = loadOn(fleet.tier, { ratePerSecond: 2 })
-    // Its new pool reloads HAProxy.
+    // This application adds a pool, which reloads HAProxy.
     fleet.configure('blog', [1, 2], { web: { command: 'node app.js', pool: 'web', env: fleet.env } })
     await deploy('blog', 'b1')
     await deploy('shop', 'v2')

@@ -1,4 +1,7 @@
-/** Hosts in network namespaces keep the number of replicas under load, while they fail and are maintained. */
+/**
+ * Checks that the number of replicas is maintained under load while hosts fail or undergo maintenance.
+ * Each host is a network namespace.
+ */
 import { expect, test } from 'vitest'
 import { KINDS } from '../../../src/load/index.ts'
 import { LONG_TIMEOUT_CHECK } from '../../harness/tier.ts'
@@ -11,7 +14,8 @@ test('a host that loses power is replaced, and a drain never leaves too few repl
     replicas: 3,
     acts: powerLossAndDrain,
     rate: 5,
-    kinds: KINDS.filter(kind => kind !== 'websocket'), // one to a host without power would wait for its timeout
+    // A WebSocket to a host without power would hang until it times out.
+    kinds: KINDS.filter(kind => kind !== 'websocket'),
     check: LONG_TIMEOUT_CHECK,
     steadyMs: 2000,
   })

@@ -1,4 +1,7 @@
-/** The hosts of a service with `scale` share its replicas. `host-faults.test.ts` has the faults of whole machines. */
+/**
+ * Checks how the replicas of a service with `scale` are spread over its hosts. Failures of whole
+ * machines are tested in `host-faults.test.ts`.
+ */
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { get, type IncomingMessage } from 'node:http'
@@ -27,7 +30,10 @@ async function replicasOn(host: TierAgent) {
   return (await host.status()).services.filter(({ state }) => state === 'ready')
 }
 
-/** Waits until the hosts run these numbers of replicas and nothing else, and the balancer uses all. */
+/**
+ * Waits until each host runs exactly the number of ready replicas given in `wanted`, and all of them
+ * are in rotation.
+ */
 async function untilSpread(
   balancer: TierAgent,
   hosts: readonly TierAgent[],
@@ -44,7 +50,10 @@ async function untilSpread(
   await eventually(look, seen => JSON.stringify(seen) === expected)
 }
 
-/** Returns the lowest number of servers in traffic since a time, from the balancer's own records. */
+/**
+ * Returns the lowest number of servers that were in rotation since `sinceMs`, according to the load
+ * balancer's event log.
+ */
 async function fewestSince(tier: Tier, balancer: TierAgent, sinceMs: number): Promise<number> {
   const { records } = JSON.parse(
     await tier.ask(balancer, 'history', '--kind', 'receipt', '-o', 'json', '-n', '1000'),
@@ -194,7 +203,7 @@ describe('with scale', { tags: 'slow' }, () => {
       stop: { drain: '1s' },
     })
     await untilSpread(balancer, [host], [2])
-    // With leastconn, each replica gets one of them.
+    // With `leastconn`, each replica gets one of the two streams.
     const open = async () =>
       ((await once(get(`${tier.site}stream`), 'response')) as [IncomingMessage])[0]
     const streams = [await open(), await open()].map(stream =>
@@ -203,7 +212,7 @@ describe('with scale', { tags: 'slow' }, () => {
 
     await tier.ask(balancer, 'scale', 'web', '1')
 
-    // The second message comes 10 s after the first.
+    // Wait for the second progress message, which comes 10 s after the first.
     await eventually(
       () => host.process.output,
       output => output.split('for 1 open request on lb').length > 2,
@@ -221,7 +230,8 @@ describe('with scale', { tags: 'slow' }, () => {
   test('the number rises in an overload, although health checks wait behind the requests', async () => {
     await using tier = await Tier.open()
     const balancer = tier.balancer()
-    // One request at a time, 200 ms each. Checks wait in the same queue.
+    // The application handles one request at a time, for 200 ms each. Health checks wait in the same
+    // queue.
     const app = `let last = Promise.resolve(); require('http').createServer((q, s) => { last = last.then(() => new Promise(r => setTimeout(r, 200))).then(() => s.end()) }).listen(process.env.PORT, process.env.HOST)`
     const web = { command: [process.execPath, '-e', app], scale: { min: 2, max: 8, concurrency: 1 } }
     await untilSpread(balancer, [startHost(tier, 2, web), startHost(tier, 3, web)], [1, 1])

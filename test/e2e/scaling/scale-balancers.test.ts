@@ -1,4 +1,7 @@
-/** Balancers agree on the number of replicas: they add up their traffic, and a new one takes the number over. */
+/**
+ * Checks that load balancers agree on the desired number of replicas. They add up their traffic, and a
+ * load balancer that starts adopts the current number.
+ */
 // @module-tag slow
 import { expect, test } from 'vitest'
 import { WORKERS_APP } from '../../harness/programs.ts'

@@ -1,4 +1,4 @@
-/** Operators see the number of replicas, and set it by hand. */
+/** Tests how operators see the number of replicas, and set it manually. */
 import { expect, test } from 'vitest'
 import { get } from '../../../src/sandbox/drivers/get.ts'
 import { LONG_TIMEOUT_CHECK, readyIn, Tier, type TierAgent } from '../../harness/tier.ts'
@@ -82,7 +82,8 @@ test('a host without a replica is well, and a lost host is named', {
   expect((await historyOf(lb, 'alert')).slice(alertsBefore)).toEqual([])
   const { services } = await first.status()
   await tier.signal('host-2', 'KILL')
-  for (const { pid = 0 } of services) await tier.signal(pid, 'KILL').catch(() => undefined) // it may have been drained
+  // The replica may have been drained and stopped already.
+  for (const { pid = 0 } of services) await tier.signal(pid, 'KILL').catch(() => undefined)
   await eventually(
     () => tier.ask(lb, 'status'),
     text => text.includes('2 on host-3, none on host-2 (lost)'),

@@ -1,4 +1,7 @@
-/** `balancer.pools.web.scale.command`: a shell script starts and stops real agents with a server each. */
+/**
+ * Tests `balancer.pools.web.scale.command` with a shell script that starts and stops real agents, each
+ * of which runs one server.
+ */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -20,7 +23,10 @@ import { eventually, until } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 import { recordTags } from '../../simulator/record-tags.ts'
 
-/** Its argument names the caller. The files `hang` and `broken-CALLER` make it fail. */
+/**
+ * The scale command. Its argument is the name of the caller. It hangs if the file `hang` exists, and
+ * fails if the file `broken-CALLER` exists.
+ */
 const SCRIPT = `cd "$(dirname "$0")"
 echo "$1 $SCALE_REPLICAS" >>calls
 env >variables
@@ -35,7 +41,10 @@ for n in 1 2 3 4; do
 done
 `
 
-/** The servers `web-1` to `web-4` are on the hosts 11 to 14. Balancer `lb-N` is on host N. */
+/**
+ * Sets up a site and starts the given number of servers. The servers `web-1` to `web-4` are on hosts 11
+ * to 14, and load balancer `lb-N` is on host N.
+ */
 async function openSite(servers: number) {
   const tier = await Tier.open()
   const path = (name: string) => join(tier.directory, name)
@@ -77,7 +86,10 @@ async function openSite(servers: number) {
       }
       return tier.muster(name, host, { cluster: cluster(host), balancer }, env)
     },
-    /** Gives a balancer the number of an earlier agent. A new balancer would look for servers for 35 s. */
+    /**
+     * Saves a desired replica count as if a previous agent had left it. Without a saved count, a load
+     * balancer would first spend 35 s looking for servers.
+     */
     remember(host: number, replicas: number) {
       mkdirSync(path(`lb-${host}/s`), { recursive: true })
       writeFileSync(path(`lb-${host}/s/scale-numbers.json`), JSON.stringify({ web: replicas }))

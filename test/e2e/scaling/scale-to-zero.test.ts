@@ -1,4 +1,7 @@
-/** `min: 0`: the last replica stops when nobody comes, and the next request starts one. */
+/**
+ * With `min: 0`, the last replica stops when there is no traffic, and the next request starts a replica
+ * again.
+ */
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -16,7 +19,7 @@ test('with min: 0 a request starts the first replica, which stops when nobody co
   const { host } = await startSleeping(tier, LONG_TIMEOUTS)
   expect(await replicasOn(host)).toEqual([])
   expect(await ask(tier.site)).toBe('host')
-  await untilAsleep(host) // although HAProxy checks the replica each second
+  await untilAsleep(host) // even though HAProxy checks the replica every second
   expect((await fetch(tier.site, { method: 'POST', body: 'x' })).status).toBe(200)
 })
 
@@ -57,7 +60,10 @@ test('an open WebSocket keeps the last replica, also across a reload', { tags: '
   const { balancer, host } = await startSleeping(tier, LONG_TIMEOUTS, { other })
   const socket = new WebSocket(tier.site.replace('http', 'ws'))
   await once(socket, 'open')
-  /** The pool `other` has a longer `down_after`. When it sleeps again, `web` has had the time for that, too. */
+  /**
+   * Wakes the pool `other` and waits until it has scaled back to zero. Because `other` has a longer
+   * `down_after`, `web` would have scaled to zero by then if it were idle.
+   */
   const outlastOther = async () => {
     const visitor = new AbortController()
     fetch(`${tier.site}other`, { signal: visitor.signal }).catch(() => undefined)
@@ -92,7 +98,10 @@ test('the first requests wait while their replica starts, also beyond hold.time 
   expect(await responses).toEqual([200, 200, 200])
 })
 
-/** Sends a GET, a POST and an upload, and resolves when they have outlasted both time limits. The start waits for a script in `gate`. */
+/**
+ * Sends a GET, a POST and an upload, and resolves once they have waited longer than both `hold.time`
+ * and `timeouts.server`. The replica doesn't start until a script is written to the file `gate`.
+ */
 async function wakeSlowly(tier: Tier) {
   const gate = join(tier.directory, 'gate')
   const command = `until [ -s ${gate} ]; do sleep 0.1; done; . ${gate}; exec ${process.execPath} ${tier.webapp}`

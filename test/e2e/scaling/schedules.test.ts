@@ -1,4 +1,4 @@
-/** Services with `schedule`, on real agents. */
+/** Tests scheduled jobs (services with a `schedule`) on real agents. */
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -8,9 +8,12 @@ import { eventually, until } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 
 const SLOW = { tags: 'slow' } as const
-/** A schedule whose next time is half a year away. */
+/** A schedule whose next run is half a year away. */
 const FAR_AWAY = `0 0 1 ${((new Date().getUTCMonth() + 6) % 12) + 1} *`
-/** Notes its start, waits while the file `hold` exists, and fails if the file `fail` exists. */
+/**
+ * Records its start in the file `runs`, waits while the file `hold` exists, and fails if the file
+ * `fail` exists.
+ */
 const SCRIPT = `echo $NAME >>runs; echo begun; while [ -e hold ]; do sleep 0.1; done;
   if [ -e fail ]; then echo "Error: the bucket is gone"; exit 3; fi; echo finished`.replace('\n', '')
 
@@ -43,7 +46,7 @@ async function alertOn(agent: TierAgent) {
   return (await agent.status()).alerts?.find(({ code }) => code === 'run-failed')
 }
 
-/** Returns the due time of each run that an agent has begun. */
+/** Returns the due time of each run that the agent started. */
 async function dueTimesOn({ socket }: TierAgent): Promise<string[]> {
   const page = await apiRequest(socket, 'GET /v1/history', { kind: ['command'] })
   return ('records' in page ? page.records : []).flatMap(record =>
@@ -91,7 +94,7 @@ test.concurrent('two hosts that come back together run a missed time once', SLOW
     )
   for (const { name } of hosts) await tier.signal(name, 'TERM')
   await Promise.all(hosts.map(host => host.process.exited))
-  // The hosts seem to have been down since before the last full hour.
+  // Make it look as if the hosts have been down since before the current hour began.
   for (const { directory } of hosts) {
     const saved = [{ service: 'backup', times: '@hourly UTC', settledMs: Date.now() - 3_600_000 }]
     writeFileSync(join(directory, 's/schedules.json'), JSON.stringify(saved))
@@ -160,7 +163,7 @@ test.concurrent(
     setFile(tier, 'hold', false)
     await untilLastRun(host, 'done')
 
-    // This run ends while no agent runs, and the next agent has other settings.
+    // This run exits while no agent is running, and the next agent has different settings.
     await begin()
     await tier.signal(host.name, 'KILL')
     await host.process.exited
@@ -182,7 +185,7 @@ test.concurrent(
 test('deploys start no run, and let one finish in its release; --clean ends it', SLOW, async () => {
   await using fleet = await DeployTier.open([1, 2])
   const hold = join(fleet.tier.directory, 'hold')
-  // The subshell leaves a child that no process of root waits for.
+  // The subshell leaves behind a child process that no root process waits for.
   const command = `(sleep 900 & echo $! >child); while [ -e ${fleet.onHosts(hold)} ]; do sleep 0.1; done; kill $(cat child) && echo "ran $(cat version)"`
   const report = {
     command,

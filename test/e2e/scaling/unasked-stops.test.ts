@@ -1,4 +1,7 @@
-/** A stop that nobody has asked for destroys nothing. */
+/**
+ * When Muster stops a surplus replica by itself, the replica's work and its sticky clients are not cut
+ * off.
+ */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -61,7 +64,7 @@ test('a surplus replica keeps its sticky client, who reads for a while', { tags:
   })
   await tier.ask(host, 'scale', 'web', '1')
   await until(async () => (await statesOn(host)).includes('stopping'))
-  await sleep(7_000) // an ordinary drain waits for 5 s without a click
+  await sleep(7_000) // an ordinary drain ends after 5 s without a request
   expect(await Promise.all([...cookies].map(cookie => cookieFor(cookie)))).toEqual([
     undefined,
     undefined,

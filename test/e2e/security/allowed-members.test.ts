@@ -1,4 +1,7 @@
-/** `allow_servers` and `cluster.allow_commands_from`: a member gets nothing that is not meant for it. */
+/**
+ * Tests that `allow_servers` and `cluster.allow_commands_from` keep requests, commands and logs away
+ * from members that aren't listed.
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -91,7 +94,8 @@ test(
     )
     expect(await askMany(tier.site)).toEqual(['blog'])
 
-    // The next agent finds the servers in HAProxy, and nobody claims that of `blog`.
+    // The next agent finds the existing servers in HAProxy, but no member announces the server of
+    // `blog` any more.
     await tier.signal('blog', 'KILL')
     await tier.ask(lb, 'handover')
     await lb.process.exited
@@ -102,7 +106,7 @@ test(
     expect(await askMany(tier.site)).toEqual(['shop'])
     await untilRefused(lb, ['plain'])
 
-    // If a member claims an allowed address, its requests go to that address.
+    // If a member advertises an allowed address, the requests go to that address and not to the member.
     tier.web('claimer', 7)
     await tier.serf('claimer', 7, [
       ...tier.joinQuickly(),
@@ -115,12 +119,12 @@ test(
     )
     expect(await askMany(tier.site)).toEqual(['shop'])
 
-    // A member with the name of an allowed one has its own address.
+    // A member that takes the name of an allowed member is refused, because its address is different.
     await tier.signal('shop', 'TERM')
     await shop.process.exited
     tier.backend('thief', 6, { node: { name: 'shop' } })
     await untilRefused(lb, ['shop'])
-    // `claimer` may have got the allowed address by now.
+    // The allowed address may belong to `claimer` by now, so it can still be in the pool.
     expect((await poolOf(lb)).filter(({ address }) => address !== `${tier.ip(2)}:3000`)).toEqual([])
   },
 )
@@ -139,7 +143,7 @@ test('a refused member does not count for replicas, and takes no part in a resta
   const hosts = [start('shop-1', 2), start('shop-2', 3)]
   await untilReady(lb, ['shop-1', 'shop-2'])
 
-  // The first name would restart first.
+  // This name sorts first, so the member would be the first to restart if it were allowed.
   start('a-blog', 4, { scale: 3 })
   await tier.serf('liar', 5, [...tier.joinQuickly(), '-tag=pool.web='])
   await untilRefused(lb, ['a-blog'])

@@ -1,4 +1,7 @@
-/** A port belongs to one application. The test's own process is the stranger: it is no host of the cluster. */
+/**
+ * Tests that an application's ports are closed to outsiders and to other applications. The test process
+ * plays the outsider, because it isn't a host of the cluster.
+ */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect } from 'node:net'
@@ -20,7 +23,7 @@ for (const port of [5353, 5354]) {
   socket.on('message', (text, from) => socket.send(text, from.port, from.address)).bind(port)
 }`
 
-/** Returns `open`, or the code of the error. */
+/** Connects to a TCP port, and returns `open` or the error code. */
 async function knock(host: string, port: number): Promise<string | undefined> {
   const socket = connect({ host, port })
   return await once(socket, 'connect')
@@ -31,7 +34,9 @@ async function knock(host: string, port: number): Promise<string | undefined> {
     .finally(() => socket.destroy())
 }
 
-/** Sends a datagram to each port, until the last port answers. @returns the ports that have answered */
+/**
+ * Sends datagrams to all the ports until the last port responds, and returns the ports that responded.
+ */
 async function echoes(host: string, ports: readonly number[]): Promise<number[]> {
   await using socket = createSocket('udp4')
   const answered = new Set<number>()
@@ -69,10 +74,11 @@ test('a stranger reaches only the public ports of an application, although its f
   expect(await knock(ip, 6379)).toBe('ECONNREFUSED')
   expect(await echoes(ip, [5353, 5354])).toEqual([5354])
   await on(2, `: </dev/tcp/${ip}/6379`)
-  // The cluster does not know this address of host 2.
+  // The connection over IPv6 is refused, because the cluster doesn't know the IPv6 address of host 2.
   await expect(on(2, `: </dev/tcp/${machines.network.ip6(1)}/6379`)).rejects.toThrow('refused')
 
-  // A dead agent polls nothing: the kernel alone closes a new port, and lets the replies to requests in.
+  // With the agent dead, the kernel's rules alone must close a newly opened port, and still let in the
+  // responses to the application's own requests.
   await tier.signal('host-1', 'KILL', 1)
   const asShop = ['setpriv', '--reuid=muster-shop', tier.node, '-e']
   const server = SERVER.replace('6379, 2222', '7000').replace('5353, 5354', '7001')
@@ -156,7 +162,8 @@ test("a container's ports are published on the cluster's address, and closed to 
   }
   await expectClosed()
 
-  // The next agent knows the chosen port. A flush also takes Docker's rules, so its proxy answers then.
+  // The next agent must still know which port was chosen for the container. Flushing the ruleset also
+  // removes Docker's rules, so Docker's proxy handles the connections afterwards.
   await tier.signal('db-1', 'USR2', 1)
   await agent.process.exited
   agent = tier.startAgain('db-1', 1)

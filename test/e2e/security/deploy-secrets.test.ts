@@ -1,4 +1,6 @@
-/** No deploy gives a secret away. Over real SSH, to hosts whose agents run. */
+/**
+ * Tests that a deploy doesn't leak secrets. The deploys go over real SSH to hosts with running agents.
+ */
 import { expect, test } from 'vitest'
 import { DeployTier } from '../../harness/deploy-tier.ts'
 
@@ -10,7 +12,8 @@ test('a build gets no file into its release that only root may read', async () =
   fleet.commit('shop', 'v1')
 
   const ending = fleet.muster('shop', ['deploy', '--canary-time', '0'])
-  // An attacker gets there by a link, at the right moment.
+  // Move a root-only directory into the build output. An attacker would achieve the same with a
+  // well-timed symlink.
   await host(`mkdir -m 700 /run/state/d; echo MARKER >/run/state/d/key
     open=/run/state/apps/shop/layers/build/current/app/open
     timeout 120 sh -c "until [ -d $open ]; do sleep 0.1; done"; mv /run/state/d $open`)

@@ -1,4 +1,7 @@
-/** The ports of servers, as a neighbour and a balancer find them. Host 1 is a balancer, 2 has servers, 3 is a neighbour. */
+/**
+ * Tests who can connect to the ports of servers. Host 1 is a load balancer, host 2 runs the servers,
+ * and host 3 is a neighbor on the same network but outside the cluster.
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -31,7 +34,9 @@ async function openSite() {
     tier,
     machines,
     on,
-    /** Returns `open`, `refused`, or the words of another error. */
+    /**
+     * Connects from `host` to a TCP port. Returns `open`, `refused`, or the message of any other error.
+     */
     connect: (host: number, ip: string, port: number) =>
       on(host, `LC_ALL=C timeout 30 bash -c ': </dev/tcp/${ip}/${port}'`).then(
         () => 'open',
@@ -66,7 +71,7 @@ function change({ directory }: TierAgent, sections: MusterConfig): void {
   writeFileSync(path, JSON.stringify({ ...JSON.parse(readFileSync(path, 'utf8')), ...sections }))
 }
 
-/** Waits until `muster doctor` has an alert. @returns its sentence */
+/** Waits until `muster doctor` has an alert with this reason or code, and returns the alert's text. */
 async function untilAlert({ socket }: TierAgent, reason: string): Promise<string | undefined> {
   const find = async () => {
     const { alerts } = await apiRequest(socket, 'GET /v1/why')
@@ -122,7 +127,7 @@ test('a port is closed before its process starts, also with port: auto and after
   await machines.boot(2)
   tier.startAgain('web-2', 2)
   await until(() => linesOf(seen).length === 2)
-  expect(linesOf(seen)).toEqual(['1', '2']) // after the boot, the table also has the balancer
+  expect(linesOf(seen)).toEqual(['1', '2']) // after the reboot, the table also allows the load balancer
 })
 
 test('the table outlives its agent, returns after a flush, and lets a balancer without an agent in', {
@@ -184,7 +189,8 @@ test('a balancer that has left is still let in, because it uses its saved server
   await untilReady(balancer, ['web-2'])
   await end(tier, balancer, 1, 'TERM')
   await until(async () => (await host.status()).members.left === 1)
-  change(host, { firewall: { ...firewall, allow: tier.ip(3) } }) // shows when the table is new
+  // Lets the test see when the table was rewritten.
+  change(host, { firewall: { ...firewall, allow: tier.ip(3) } })
   await tier.ask(host, 'apply')
   await until(async () => (await connect(3, tier.ip(2), 3000)) === 'open')
   expect(await connect(1, tier.ip(2), 3000)).toBe('open')
@@ -252,7 +258,7 @@ test("a neighbour reaches neither a container's published port nor its own addre
     await engines.docker(2, 'inspect', '--format', '{{.NetworkSettings.Networks.shop.IPAddress}}', id)
   ).trim()
   await on(3, `ip route add ${inside} via ${tier.ip(2)}`)
-  await on(2, 'iptables -t raw -F') // Docker drops such packets only since version 28
+  await on(2, 'iptables -t raw -F') // removes the rule with which Docker 28 and later drop such packets
   const neighbour = async () => [await connect(3, tier.ip(2), port), await connect(3, inside, 3000)]
   expect(await neighbour()).toEqual(['refused', 'refused'])
   await engines.docker(2, 'exec', id, '/usr/bin/bash', '-c', `: </dev/tcp/${tier.ip(2)}/${port}`)

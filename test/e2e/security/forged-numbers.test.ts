@@ -1,4 +1,7 @@
-/** A member with the cluster key lies. `npm run fuzz -- --member all` is the long form. */
+/**
+ * Tests a member that has the cluster key and sends forged messages. For a longer run, use
+ * `npm run fuzz -- --member all`.
+ */
 import { expect, test } from 'vitest'
 import { ATTACKS, asUser, HostileMember } from '../../fuzz/member/hostile-member.ts'
 import { runHostileMember } from '../../fuzz/member/run.ts'

@@ -1,4 +1,6 @@
-/** A member with the cluster key, which chooses its name, its requests and its responses. */
+/**
+ * Tests a hostile member that has the cluster key and controls its own name, requests and responses.
+ */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -20,7 +22,10 @@ function reportDeploy(tier: Tier, fields: Record<string, string>) {
   return askPeer('lb', { ip: tier.ip(1), port: 7947 }, CLUSTER, { method: 'POST', path })
 }
 
-/** Starts the member `evil` on host 2. The handlers answer in place of its agent. */
+/**
+ * Starts the member `evil` on host 2. The given handlers respond to peer requests in place of its
+ * agent.
+ */
 function startLiar(tier: Tier, tags: object, handlers: Record<string, () => unknown>) {
   const cluster = { join: [tier.gossip(1)], retry_interval: '1s' }
   tier.muster('evil', 2, { node: { tags }, cluster, api: { peer_port: false } })

@@ -1,4 +1,7 @@
-/** Tests the rights to read and act over the network. The tests share one cluster, and run in this order. */
+/**
+ * Tests who may read and act through the dashboard and the API over the network. The tests share one
+ * cluster, and must run in this order.
+ */
 import { once } from 'node:events'
 import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { connect, createServer } from 'node:net'
@@ -24,7 +27,7 @@ const READING = [
 let tier: Tier
 let lb: TierAgent
 let web: TierAgent
-/** The page's address, `api.listen` of the balancer, and `api.listen` of the server. */
+/** The URLs of the dashboard, of the load balancer's `api.listen`, and of the server's `api.listen`. */
 let [page, api, otherHost] = ['', '', '']
 
 beforeAll(async () => {
@@ -146,7 +149,7 @@ test("each action is in the history once, with the key's person, also if it was 
   const [key, viewer] = [await keyFor(lb, page), await keyFor(lb, page, 'viewer', 'wall')]
   const act = (method: string, path: string) => statusOf(`${page}/v1/${path}&user=eve`, { method, key })
   expect(await statusOf(`${page}/v1/drain?server=web-1`, { method: 'POST', key: viewer })).toBe(403)
-  expect(await act('POST', 'drain?server=web-1')).toBe(409) // the last server
+  expect(await act('POST', 'drain?server=web-1')).toBe(409) // refused because this is the pool's last server
   expect(await act('POST', 'drain?server=web-1&force=1&reason=disk')).toBe(200)
   expect((await apiRequest(lb.socket, 'GET /v1/drains')).drains[0]?.by).toBe('anna@lb, dashboard')
   expect(await act('DELETE', 'drain?server=web-1')).toBe(200)
@@ -241,6 +244,6 @@ test('a page that is open through HAProxy hears of a stop, and does not delay it
   ])
   await stream.untilOutput('event: report')
   await tier.signal('lb', 'TERM')
-  expect(await stream.exited).toBe(0) // HAProxy has not cut it off
+  expect(await stream.exited).toBe(0) // HAProxy didn't cut off the stream
   expect(stream.output).toContain('event: bye\ndata: {"why":"stop"}')
 })

@@ -1,4 +1,4 @@
-/** A user of the host who is neither root nor the agent's user has no rights. */
+/** Tests that a local user who is neither root nor the agent's user has no access to the agent. */
 import { spawnSync } from 'node:child_process'
 import { chmodSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-/** Secrets of the configuration are in the files of the agent, and nowhere else. */
+/** Tests that secrets in the agent's configuration appear only in the agent's own files. */
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -6,7 +6,7 @@ import { MUSTER } from '../../harness/programs.ts'
 import { Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 
-/** Each secret contains this word. */
+/** Matches the marker word that every secret in these tests contains. */
 const PLANTED = /PLANTED\w*/g
 
 test('no command, log or event log shows a secret, but plan tells which ones change', async () => {
@@ -24,7 +24,8 @@ test('no command, log or event log shows a secret, but plan tells which ones cha
   const outputs = [plan]
   for (const command of ['apply', 'why', 'history'])
     outputs.push(await outputOf(tier, lb, command, '-o', 'json'))
-  writeFileSync(file, before.replace('"MAIL": "', '"MAIL": {} "')) // the error is in a line with a secret
+  // Puts a syntax error on a line that has a secret.
+  writeFileSync(file, before.replace('"MAIL": "', '"MAIL": {} "'))
   outputs.push(await outputOf(tier, lb, 'plan'))
   writeFileSync(file, before.replace('stats auth', 'stats auht'))
   const refused = await outputOf(tier, lb, 'apply')
@@ -32,11 +33,14 @@ test('no command, log or event log shows a secret, but plan tells which ones cha
   const eventLog = join(lb.directory, 's/event-log')
   const records = readdirSync(eventLog).map(name => readFileSync(join(eventLog, name), 'utf8'))
   const all = [...outputs, refused, ...records, lb.process.output].join('\n')
-  expect(all).toContain('cannot reach smtp://shop:***@mail') // of the service that ends
+  expect(all).toContain('cannot reach smtp://shop:***@mail') // printed by `mailer` before it exits
   expect(all.match(PLANTED)).toBeNull()
 })
 
-/** Starts a balancer with secrets of all kinds, and two services: one that serves, one that ends. */
+/**
+ * Starts a load balancer with every kind of secret, and with two services: `web` serves requests, and
+ * `mailer` prints a secret and exits.
+ */
 function start(tier: Tier, secret: string): TierAgent {
   const mail = `smtp://shop:PLANTED_${secret}@mail`
   const services = tier.services('lb', 1) as { web: { env: object } }
@@ -58,7 +62,7 @@ function start(tier: Tier, secret: string): TierAgent {
   } as object)
 }
 
-/** Runs a command of `muster`. @returns everything that it prints, also errors */
+/** Runs a `muster` command, and returns everything that it printed, including errors. */
 async function outputOf(tier: Tier, agent: TierAgent, ...args: string[]): Promise<string> {
   const argv = [process.execPath, MUSTER, ...args, '--socket', agent.socket]
   const started = tier.run(args.join('-'), argv)

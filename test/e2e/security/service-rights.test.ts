@@ -1,4 +1,7 @@
-/** An application with a hole stays its own user, and sees no key. These tests need root. */
+/**
+ * Tests that a compromised application can't gain more privileges than its own user has, and can't see
+ * any key. These tests need root.
+ */
 import { execFileSync } from 'node:child_process'
 import {
   chmodSync,
@@ -20,11 +23,11 @@ import { findAccount, silentLog } from '../../../src/base/tools/index.ts'
 
 const NOBODY = findAccount('nobody') ?? { uid: 0, gid: 0, home: '' }
 const KEY = Buffer.alloc(32, 9).toString('base64')
-/** Root of a user namespace cannot become another user. */
+/** False inside a user namespace, where root cannot become another user. */
 const hasAllUsers = /^\s*0\s+0\s+4294967295/.test(readFileSync('/proc/self/uid_map', 'utf8'))
 const asRoot = test.runIf(process.getuid?.() === 0 && hasAllUsers)
 
-/** Makes a directory that the application's user owns. */
+/** Creates a directory that the application's user owns. */
 function appDirectory(tier: Tier): string {
   const app = join(tier.directory, 'app')
   chmodSync(tier.directory, 0o755)
@@ -33,7 +36,7 @@ function appDirectory(tier: Tier): string {
   return app
 }
 
-/** Waits for a file that a service writes. */
+/** Waits until the last line of a file is `last`, and returns all of the file's lines. */
 function written(path: string, last = 'end'): Promise<string[]> {
   return eventually(
     () => linesOf(path),
@@ -66,7 +69,8 @@ test('no service, finish or handler gets a setting of Muster from the variables 
     () => agent.status(),
     () => true,
   )
-  expect(await tier.ask(agent, 'plan')).toBe('this host already has this configuration') // with the key
+  // So the agent itself still has the key.
+  expect(await tier.ask(agent, 'plan')).toBe('this host already has this configuration')
 })
 
 asRoot(
@@ -76,7 +80,8 @@ asRoot(
     const app = appDirectory(tier)
     for (const name of ['setpriv', 'env', 'sh'])
       writeFileSync(join(app, name), `#!/bin/sh\n/usr/bin/id -u >>${app}/planted\n`, { mode: 0o755 })
-    // With these variables, the loader of each program writes a file, as the user that runs it.
+    // With these environment variables, the dynamic loader writes a file for each program, and the
+    // file's owner shows which user ran the program.
     mkdirSync(join(app, 'loads'))
     chownSync(join(app, 'loads'), NOBODY.uid, NOBODY.gid)
     writeFileSync(join(app, '.env'), `LD_DEBUG=files\nLD_DEBUG_OUTPUT=${app}/loads/by\n`)

@@ -1,4 +1,7 @@
-/** No application can turn the firewall against another program. The test's own process is the stranger. */
+/**
+ * Tests that an application can't use the firewall to block another program. The test process plays the
+ * outside client.
+ */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect } from 'node:net'
@@ -11,7 +14,10 @@ const echoOn = (ports: readonly number[]) => `for (const port of [${ports.join()
   socket.on('message', (text, from) => socket.send(text, from.port, from.address)).bind(port)
 }`
 
-/** Deploys `shop`, with a server and a public UDP port, and `blog`, which is hacked. */
+/**
+ * Starts a single host, and returns helpers that deploy applications and run scripts on it. In these
+ * tests, `blog` is the compromised application and `shop` is its neighbor.
+ */
 async function openHost() {
   const fleet = await DeployTier.open([1])
   const { tier, machines } = fleet
@@ -82,7 +88,8 @@ test("an application that fills the table does not stop its neighbour's DNS", {
       const send = n => n < 20000 ? socket.send('x', 9, '198.18.' + (n >> 8) + '.' + (n & 255), () => send(n + 1)) : done()
       send(0)`,
   )
-  // The client begins when the agent has closed its port.
+  // The client waits for SIGUSR2, so that it sends its first query only after the agent has closed its
+  // port.
   const client = await runAs(
     'muster-shop',
     `const socket = dgram.createSocket('udp4').bind(4000, done); let left = 3
@@ -139,7 +146,8 @@ test("an application closes neither its neighbour's public UDP port nor that of 
   await runAs('root', `${echoOn(ofRoot)}; setTimeout(done)`)
   await untilAllEcho(ip, ports)
 
-  // It answers the stranger from the same ports. A connected socket takes none of their datagrams.
+  // First attack: `blog` sends to the outside client from the same ports. Its sockets are connected, so
+  // they don't take the datagrams that are meant for the ports' owners.
   await runAs(
     'muster-blog',
     `for (const port of [${ports.join()}]) {
@@ -151,7 +159,8 @@ test("an application closes neither its neighbour's public UDP port nor that of 
   const before = await eventually(closedUdpPorts, closed => closed.includes('7001'))
   await untilAllEcho(ip, ports)
 
-  // It listens on the same ports with IPv6, and hides their owners behind more sockets than the agent reads.
+  // Second attack: `blog` listens on the same ports over IPv6, and hides the ports' real owners by
+  // opening more sockets than the agent reads.
   await runAs(
     'muster-blog',
     `for (let n = 0; n < 12000; n++) dgram.createSocket('udp4').bind(0, '127.0.0.1')
@@ -196,7 +205,8 @@ test('a server whose backlog is full is reached by SYN cookies, and a thief of i
       () => false,
     )
   const cookiesSent = () => on("grep ^TcpExt /proc/net/netstat | tail -1 | cut -d' ' -f2")
-  // The handshakes of 127.0.0.9 stay unfinished. The kernel would prune more than four of them.
+  // Make handshakes from 127.0.0.9 stay half-open, so that they fill the backlog. The kernel would
+  // start pruning them if there were more than four.
   await on(`echo 20 >/proc/sys/net/ipv4/tcp_synack_retries
       nft 'table ip lost { chain lost { type filter hook input priority -200; ip daddr 127.0.0.9 drop; }; }'`)
   const fillBacklog = async () => {
@@ -211,7 +221,8 @@ test('a server whose backlog is full is reached by SYN cookies, and a thief of i
   await fillBacklog()
   await until(isOpen)
 
-  // With this setting, each handshake has a cookie, also that of a new instance's probe.
+  // With this setting, every handshake uses a SYN cookie, including the readiness check of the new
+  // instance.
   const status = async () =>
     (await fleet.agent(1).status()).services.find(({ name }) => name === 'shop_web')
   await on(`echo 2 >/proc/sys/net/ipv4/tcp_syncookies; kill -KILL ${(await status())?.pid}`)
@@ -222,7 +233,8 @@ test('a server whose backlog is full is reached by SYN cookies, and a thief of i
   await until(() => hasRule('tcp sport 3000 return'))
   await on(`touch ${slow}; kill -KILL ${restarted?.pid}`)
   await until(async () => !(await hasRule('tcp sport 3000 return')))
-  // The table resets the thief's other handshakes. So an earlier chain keeps them from it.
+  // Muster's table would reset the half-open handshakes with the process that stole the port, so an
+  // earlier chain changes their source port to hide them from that table.
   await on(
     `nft 'table ip lost { chain early { type filter hook output priority -200; ip daddr 127.0.0.9 tcp sport set 1; }; }'`,
   )

@@ -1,4 +1,7 @@
-/** The rights of a member with only the cluster key, the change of keys, and the guide in docs/guides/keys.md. */
+/**
+ * Tests what a member can do with only the cluster key, how keys are changed, and the guide for stolen
+ * keys in docs/guides/keys.md.
+ */
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:https'
@@ -26,7 +29,10 @@ function startHttps(tier: Tier, authority: TestAuthority): TierAgent {
   return tier.balancer(keys, { acme: authority.settings }, LONG_TIMEOUT_CHECK, { frontends })
 }
 
-/** @returns the public key of the site. @throws if a browser would refuse it */
+/**
+ * Returns the public key in the certificate that the site serves.
+ * @throws if a browser would reject the certificate
+ */
 async function servedKey(tier: Tier, authority: TestAuthority): Promise<string | undefined> {
   const socket = connect({ host: tier.ip(1), port: 443, servername: NAME, ca: await authority.root() })
   try {
@@ -37,7 +43,10 @@ async function servedKey(tier: Tier, authority: TestAuthority): Promise<string |
   }
 }
 
-/** Orders a certificate on the thief's own machine, with the account of a key. */
+/**
+ * Orders a certificate as a thief would on their own machine, using the ACME account that is derived
+ * from `key`.
+ */
 function orderWith(key: string, { settings }: TestAuthority) {
   const request = { host: NAME, settings, account: accountOf(key), replaces: undefined }
   const deps = { clock: systemClock, runCommand: () => Promise.resolve(undefined) }
@@ -70,7 +79,8 @@ test('muster keys --rotate lasts over a restart, and doctor fails if the next st
   await tier.ask(web, 'keys', '--rotate')
   const keyOfBoth = async () =>
     /^(\S+) +\[2\/2\]$/m.exec(await tier.ask(lb, 'keys', '--list'))?.[1] ?? ''
-  const key = await eventually(keyOfBoth, Boolean) // a response is one packet, and can be late
+  // Each member's response is a single packet, which can arrive too late.
+  const key = await eventually(keyOfBoth, Boolean)
   await expect(askWith(CLUSTER, tier.ip(1), '/v1/status')).rejects.toThrow('a different cluster key')
   expect(await askWith(key, tier.ip(1), '/v1/status')).toMatchObject({ status: 200 })
   expect((await apiRequest(web.socket, 'GET /v1/plan')).restart).toEqual([])
@@ -123,10 +133,12 @@ test('a member that claims to be a balancer can neither plant, order nor hold up
       cluster: { ...cluster, join: [tier.gossip(1)], retry_interval: '1s' },
     }),
   )
-  // The first one passes each question back to the balancer, which then hears of its own order.
+  // The first rogue member forwards each request back to the load balancer, which then sees its own
+  // order as if it were another member's.
   const mirror = `net.createServer(s => s.on('error', () => {}).pipe(net.connect(7947, '${tier.ip(1)}').on('error', () => {})).pipe(s)).listen(7947, '${tier.ip(2)}')`
   tier.run('mirror', [process.execPath, '-e', mirror])
-  // The second one has no key, but a certificate that the balancer trusts.
+  // The second rogue member has no balancer key, but has a TLS certificate that the load balancer
+  // trusts.
   const tls = {
     cert: readFileSync(authority.settings.ca),
     key: readFileSync(join(tier.directory, 'tls.key')),

@@ -1,4 +1,7 @@
-/** A neighbour without the cluster key, or a program that has got the address of a member. */
+/**
+ * Tests what happens with a neighbor that doesn't have the cluster key, and with a program that has
+ * taken over a member's address.
+ */
 import { randomBytes } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
@@ -66,7 +69,7 @@ test.concurrent("a container's server goes with its agent, although its checks n
   }
   await untilReady(balancer, ['web-2', 'web-3'])
   await tier.signal('web-2', 'KILL')
-  await tier.signal('web-3', 'STOP') // silent, as behind a cut cable
+  await tier.signal('web-3', 'STOP') // the host goes silent, as if its cable were cut
   await untilServer(balancer, 'web-2', 'container-gone')
   await eventually(
     () => balancer.status(),

@@ -1,4 +1,7 @@
-/** An operator's drain, as people order it: real agents of both makes, real HAProxy, the command as a process of its own. */
+/**
+ * Tests drains the way operators use them, with real Muster and Serf agents, real HAProxy, and `muster`
+ * as a separate process.
+ */
 import { execFile } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
 import { request } from 'node:http'
@@ -39,7 +42,7 @@ function muster(agent: TierAgent, ...args: string[]): Promise<Outcome> {
   )
 }
 
-/** A balancer on any host; its site is port 8080 there. */
+/** Starts a load balancer on the given host. It serves the site on port 8080. */
 function balancerOn(tier: Tier, host: number, pool: object = {}, cluster: object = {}): TierAgent {
   const frontends = { http: { bind: `${tier.ip(host)}:8080`, pool: 'web' } }
   const pools = { web: { check: CHECK, ...pool } }
@@ -280,7 +283,7 @@ test.concurrent('two balancers confirm a drain, and a balancer confirms the drai
   await untilReady(first, ['web-11'])
 })
 
-/** A WebSocket through the balancer, which stays open. */
+/** Opens a WebSocket through the load balancer, and leaves it open. */
 function open(host: string): Promise<{ destroy(): void }> {
   const headers = { connection: 'Upgrade', upgrade: 'websocket', 'sec-websocket-version': '13' }
   return new Promise((done, fail) => {

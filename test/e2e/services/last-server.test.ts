@@ -1,4 +1,4 @@
-/** `muster restart` of the only server of a pool, while one of its requests does not end soon. */
+/** Tests `muster restart` on the only server of a pool while the server has a long-running request. */
 // @module-tag slow
 import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
@@ -7,7 +7,10 @@ import { TestProcess } from '../../harness/test-process.ts'
 import { Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 
-/** Like many applications, it ends only when all its connections have. `/end` ends the streams. */
+/**
+ * An application that, like many others, exits only after all its connections have closed. A request to
+ * `/end` finishes the open streams.
+ */
 const APP = `
 const streams = []
 const server = require('http').createServer((request, response) => {

@@ -1,4 +1,4 @@
-/** A host runs more than Serf's tags can tell. */
+/** Tests a host that runs more services than fit into Serf's tags. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'

@@ -1,11 +1,11 @@
-/** A process that leaks is replaced before it reaches its `mem_limit`. */
+/** Tests that a process that leaks memory is replaced before it reaches its `mem_limit`. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { loadOn, readyIn, Tier } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 
-/** Grows by 3 MB a second, and crashes a little above its limit. */
+/** An application that grows by 3 MB per second, and crashes at 150 MB, somewhat above its limit. */
 const APP = `
 const kept = []
 setInterval(() => kept.push(Buffer.alloc(3e5, 1)) && process.memoryUsage.rss() > 150e6 && process.exit(134), 100)
@@ -35,7 +35,10 @@ test('replicas that leak alike are replaced, and that costs no request', async (
   expect(await load.stop()).toMatchObject({ lost: 0 })
 })
 
-/** Blocks at the path /loop, and grows by 40 MB a second. It ignores SIGTERM, and ends by itself at 600 MB. */
+/**
+ * An application that, on a request to `/loop`, blocks and grows by 40 MB per second. It ignores
+ * SIGTERM, and exits by itself at 600 MB.
+ */
 const RUNAWAY = `
 process.on('SIGTERM', () => {})
 http.createServer((request, response) => {

@@ -1,4 +1,6 @@
-/** A service that takes all memory, floods its log or crashes in a loop harms only itself. */
+/**
+ * Tests that a service that uses up all memory, floods its log or crashes in a loop harms only itself.
+ */
 import { existsSync, mkdirSync, readFileSync, rmdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
@@ -6,11 +8,17 @@ import { MUSTER } from '../../harness/programs.ts'
 import { loadOn, Tier, untilReady } from '../../harness/tier.ts'
 import { eventually, until } from '../../harness/wait.ts'
 
-/** Only version 1 lets a cgroup with processes have children with limits. */
+/**
+ * The test's memory cgroup, or undefined without cgroup v1. Only v1 allows a cgroup that contains
+ * processes to have child cgroups with limits.
+ */
 const [, OWN_CGROUP] = /^\d+:memory:(.*)$/m.exec(readFileSync('/proc/self/cgroup', 'utf8')) ?? []
 const CAN_LIMIT = OWN_CGROUP !== undefined && process.getuid?.() === 0
 
-/** Makes a cgroup with a limit. @returns a program that runs Node in it */
+/**
+ * Creates a cgroup with a memory limit, and returns the path of a script that runs Node.js in that
+ * cgroup.
+ */
 function limitedNode(tier: Tier, bytes: number): string {
   const cgroup = `/sys/fs/cgroup/memory${OWN_CGROUP}/muster-test-${process.pid}`
   mkdirSync(cgroup)
@@ -25,12 +33,17 @@ function limitedNode(tier: Tier, bytes: number): string {
   return program
 }
 
-/** One process of more than 100 MB, so it is the largest on its host. */
+/**
+ * A server whose single process uses more than 100 MB, which makes it the largest process on its host.
+ */
 const NEIGHBOUR = `
 globalThis.kept = Buffer.alloc(1e8, 1)
 http.createServer((request, response) => request.resume().on('end', () => response.end('good')))
   .listen(process.env.PORT, process.env.HOST)`
-/** When the file $0 appears, forks 20 workers of 40 MB, as php-fpm does in a surge. Each becomes a daemon. */
+/**
+ * Waits for the file `$0` to appear, then forks 20 workers of 40 MB each, as php-fpm does in a traffic
+ * surge. Each worker detaches as a daemon.
+ */
 const SURGE = `
 until rm "$0" 2>/dev/null; do sleep 0.1; done
 for worker in $(seq 20); do

@@ -1,11 +1,17 @@
-/** The readiness check reaches the application's page, or a sentence names the setting. */
+/**
+ * Tests that the readiness check either reaches the application's page, or produces a message that
+ * names the setting to change.
+ */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { Tier } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 
-/** Starts an agent with this application. @returns what `muster restart` prints, also after a failure */
+/**
+ * Starts an agent that runs `script` as its application, and returns the output of `muster restart`,
+ * even if the restart fails.
+ */
 async function restartWith(
   script: string,
   ready: object = {},

@@ -1,4 +1,7 @@
-/** `muster restart --all-hosts`. restart-containers.test.ts has images and a registry. */
+/**
+ * Tests `muster restart --all-hosts`. The tests with images and a registry are in
+ * restart-containers.test.ts.
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, onTestFailed, test } from 'vitest'
@@ -17,7 +20,10 @@ const cluster = { encrypt: Buffer.alloc(32, 9).toString('base64') }
 const RESTART = ['restart', 'web', '--all-hosts']
 const BROKEN = 'echo no database; exit 1'
 
-/** A balancer and hosts that share the service `web`. A server names its host and version in each response. */
+/**
+ * A load balancer and some hosts that all run the service `web`. Each response includes the server's
+ * host name and version.
+ */
 class Cluster {
   readonly tier: Tier
   readonly lb: TierAgent
@@ -59,7 +65,9 @@ class Cluster {
     writeFileSync(this.#app, script)
   }
 
-  /** Waits until all hosts know each other, and have exactly this many replicas in traffic. */
+  /**
+   * Waits until all hosts know each other, and exactly `number` replicas are running and in rotation.
+   */
   async untilServing(number: number): Promise<void> {
     const { hosts } = this
     for (const host of hosts)
@@ -75,14 +83,17 @@ class Cluster {
     return [...new Set(names.map(name => name.replace(/^host-\d-/, '')))]
   }
 
-  /** @returns a function that ends the count, and returns the fewest servers that were in traffic */
+  /**
+   * Starts counting the servers in rotation. Returns a function that stops counting and returns the
+   * lowest count.
+   */
   countServing(): () => Promise<number> {
     let [fewest, isOver] = [Number.POSITIVE_INFINITY, false]
     const count = async () => {
       fewest = Math.min(fewest, (await readyIn(this.lb)).length)
     }
     const counting = eventually(count, () => isOver, 100)
-    counting.catch(() => undefined) // the test has failed earlier
+    counting.catch(() => undefined) // avoids an unhandled rejection if the test has already failed
     return async () => {
       isOver = true
       await counting
@@ -91,7 +102,7 @@ class Cluster {
   }
 }
 
-/** Waits for a condition that costs the agents some work. */
+/** Waits for a condition, polling with `eventually` because each check makes work for the agents. */
 async function until(isSo: () => boolean | Promise<boolean>): Promise<void> {
   await eventually(isSo, Boolean)
 }

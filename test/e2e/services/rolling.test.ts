@@ -1,6 +1,6 @@
 /**
- * Rolling replacement of applications that die at once on SIGTERM, in the middle of whatever they are doing, behind three balancers
- * with sticky users.
+ * Tests rolling replacement behind three load balancers with sticky sessions. The applications die
+ * immediately on SIGTERM, even in the middle of a request.
  */
 // @module-tag slow
 import { writeFileSync } from 'node:fs'
@@ -19,10 +19,16 @@ import { eventually } from '../../harness/wait.ts'
 
 const BALANCERS = [1, 2, 3]
 const BACKENDS = [11, 12, 13]
-/** Sticky users of each balancer, and as many without a cookie. */
+/**
+ * The number of sticky users per load balancer. Each load balancer gets the same number of users
+ * without a cookie.
+ */
 const USERS = 2
 
-/** Answers after 30 to 60 ms, writes down each POST before it does, and knows nothing of SIGTERM. */
+/**
+ * An application that responds after 30 to 60 ms, records each POST before it responds, and doesn't
+ * handle SIGTERM.
+ */
 const APP = `
 import { appendFileSync } from 'node:fs'
 import { createServer } from 'node:http'
@@ -39,12 +45,15 @@ createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
 interface Load {
   readonly sent: () => number
   readonly failed: readonly string[]
-  /** Ids of POSTs that were answered well. */
+  /** The IDs of the POST requests that succeeded. */
   readonly posted: readonly string[]
   end(): Promise<void>
 }
 
-/** Users at these sites who ask again 20 ms after each response, every second time with a POST. */
+/**
+ * Starts simulated users on these sites. Each user alternates between POST and GET, and sends the next
+ * request 20 ms after each response.
+ */
 function startUsers(sites: readonly string[]): Load {
   const failed: string[] = []
   const posted: string[] = []
@@ -136,7 +145,8 @@ const NAMES = BACKENDS.map(host => `web-${host}`)
 async function standUp(tier: Tier, cluster: object, stop: object) {
   writeFileSync(join(tier.directory, 'app.mjs'), APP)
   const balancers = BALANCERS.map(host => balancerOn(tier, host, cluster))
-  // Then each server joins each balancer. What gossip misses would otherwise come with a push/pull, up to a minute later.
+  // Wait for the load balancers first, so that each server joins all of them directly. Otherwise,
+  // anything that gossip missed would arrive only with the next push/pull, up to a minute later.
   for (const balancer of balancers) await eventually(() => balancer.status(), Boolean)
   const backends = new Map(BACKENDS.map(host => [host, backendOn(tier, host, cluster, stop)]))
   for (const balancer of balancers) await untilReady(balancer, NAMES)
@@ -171,7 +181,7 @@ test('a server that stops names a frozen balancer and waits for it until the dea
   const leaving = backends.get(11) as TierAgent
   await eventually(
     () => leaving.status(),
-    ({ members }) => members.alive === BALANCERS.length + BACKENDS.length, // it knows lb-3
+    ({ members }) => members.alive === BALANCERS.length + BACKENDS.length, // so it knows about lb-3
   )
   const load = startUsers([1, 2].map(host => tier.ip(host)))
   await pause(500)
@@ -180,7 +190,7 @@ test('a server that stops names a frozen balancer and waits for it until the dea
   await tier.signal('web-11', 'TERM')
   await eventually(
     async () => sentencesIn(await leaving.status()),
-    // On a busy machine, the other balancers can also be late.
+    // On a busy machine, the alert may also list other load balancers that are slow to respond.
     alerts =>
       alerts.some(alert =>
         /^web is being stopped and is waiting for a response from .*lb-3\./.test(alert),

@@ -1,4 +1,7 @@
-/** A service is being replaced, by its drain, when the agent itself is to end: nobody's request is lost, and no process is. */
+/**
+ * Tests that no request or process is lost if the agent exits while a service is draining before its
+ * replacement.
+ */
 // @module-tag slow
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,7 +12,10 @@ import { curl } from '../../support/drivers/site.ts'
 
 const SLOW_MS = 12_000
 
-/** Writes its version and pid when it starts; answers `/slow` after twelve seconds, but not before `allowResponse`. */
+/**
+ * Returns a service that writes its version and PID to a file when it starts. It responds to `/slow`
+ * after 12 seconds, but not before `allowResponse` was called.
+ */
 function web(tier: Tier, version: string): object {
   const listens = `const [pids, host] = process.argv.slice(1)
     require('node:fs').appendFileSync(pids, process.env.VERSION + ' ' + process.pid + '\\n')
@@ -26,13 +32,16 @@ const pidsOf = (tier: Tier) => join(tier.directory, 'pids')
 const allowResponse = (tier: Tier) => writeFileSync(`${pidsOf(tier)}.allowed`, '')
 const versions = (tier: Tier) => linesOf(pidsOf(tier)).map(line => line.split(' ')[0])
 
-/** On a busy machine, the slow request stays open for longer than the default 30 s. */
+/**
+ * Starts a load balancer with a long server timeout, because on a busy machine the slow request stays
+ * open for longer than the default 30 s.
+ */
 function startBalancer(tier: Tier): TierAgent {
   const pools = { web: { check: LONG_TIMEOUT_CHECK, timeouts: { server: '10m' } } }
   return tier.balancer({}, {}, undefined, { pools })
 }
 
-/** @returns the version that has answered */
+/** Requests `/slow`, and returns the version that responded. */
 const askSlowly = (tier: Tier) =>
   curl('--output', '/dev/null', '--write-out', '%header{x-backend-name}', `${tier.site}slow`)
 
@@ -41,7 +50,10 @@ const configOf = (tier: Tier, version: string) => ({
   services: web(tier, version),
 })
 
-/** The service is changed while it answers slowly. @returns its agent, its pid, and the response to come */
+/**
+ * Changes the service's configuration while a slow request is open. Returns the agent, the PID of the
+ * old instance, and the pending response.
+ */
 async function changing(
   tier: Tier,
 ): Promise<{ agent: TierAgent; pid: number; response: Promise<string> }> {

@@ -6,11 +6,14 @@ import { type Application, type FaultKind, FLOATING, HookSite } from './hook-sit
 const SHOP = { name: 'shop', hosts: ['a', 'b'] }
 const notesOn = (host: string) => ({ name: 'notes', hosts: [host] })
 
-/** The balancer `a` is active. */
+/** Starts a simulated site in which the load balancer `a` is active. */
 async function open(ip: string, ...applications: Application[]) {
   const site = new HookSite(1, ip, applications)
   await site.run(20_000)
-  /** Begins or repairs a fault. @returns the moves that follow */
+  /**
+   * Starts a fault, or repairs it if it is already present. Returns the moves that happen during the
+   * next `forMs`.
+   */
   const toggle = async (host: string, kind: FaultKind, forMs = 90_000) => {
     site.toggle(host, kind)
     await site.run(forMs)

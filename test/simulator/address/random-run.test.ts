@@ -1,7 +1,10 @@
 import { expect, test } from 'vitest'
 import { runAddress } from './random-run.ts'
 
-/** Returns a line for each problem. `npm run sim -- address --seed N` repeats a run. */
+/**
+ * Simulates `length` seeds, starting at `from`, and returns one line per problem. To repeat a run, use
+ * `npm run sim -- address --seed N`.
+ */
 function problemsOf(from: number, length: number, forcesMoves = false): string[] {
   return Array.from({ length }, (_, index) => from + index).flatMap(seed =>
     runAddress({ seed, forcesMoves }).problems.map(problem => `seed ${seed}: ${problem}`),

@@ -1,10 +1,10 @@
-/** Single cases of the election for a shared address, in virtual time. */
+/** Tests individual cases of the election for a virtual IP, in virtual time. */
 import { expect, test } from 'vitest'
 import { FAULTS, Operator } from './events.ts'
 import { FAILOVER, type Host, IP } from './host.ts'
 import { Site } from './site.ts'
 
-/** Starts balancers, and waits until one is active. The counters begin then. */
+/** Starts the load balancers, waits until one is active, and then resets the move counter. */
 function start(balancers: number) {
   const site = new Site(1, balancers)
   site.clock.advance(15_000)

@@ -11,8 +11,9 @@ interface Ended {
 }
 
 /**
- * @param interruptAt when standard error has this text, SIGINT is sent, and again with each
- * later output, as by npm
+ * Runs the simulator as a child process.
+ * @param interruptAt once standard error contains this string, SIGINT is sent, and is sent again on all
+ *   later output, because npm also repeats the signal
  */
 function sim(args: readonly string[], interruptAt?: string): Promise<Ended> {
   const child = spawn(process.execPath, [...SIM, ...args])
@@ -24,7 +25,8 @@ function sim(args: readonly string[], interruptAt?: string): Promise<Ended> {
   })
   return new Promise((resolve, reject) => {
     child.on('error', reject)
-    // A late signal can arrive when Node has removed its handlers. A shell reports 130 then, too.
+    // A late signal can arrive after Node.js has removed its handlers. A shell reports 130 in that case
+    // too.
     child.on('close', (code, signal) => resolve({ code: signal === 'SIGINT' ? 130 : code, out, told }))
   })
 }

@@ -1,7 +1,10 @@
 import { expect, test } from 'vitest'
 import { replayOf, simProgram } from './options.ts'
 
-/** Returns the kind of run that `args` ask for, with its options. Simulates nothing. */
+/**
+ * Parses `args` without simulating anything, and returns the kind of run that they ask for, with its
+ * options.
+ */
 async function read(...args: string[]): Promise<object | undefined> {
   let found: object | undefined
   const note = (kind: string) => async (options: object) => void (found = { kind, ...options })

@@ -1,4 +1,4 @@
-/** Single events on whole clusters. All times are virtual. */
+/** Tests how a whole simulated cluster reacts to individual events. All times are virtual. */
 import { expect, test } from 'vitest'
 import { Fleet } from './fleet.ts'
 import type { FleetConfig, Service } from './parts.ts'
@@ -6,10 +6,10 @@ import type { FleetConfig, Service } from './parts.ts'
 const START_MS = 1_000
 /** A simulated start takes up to 30 % longer than the mean. */
 const START_MS_MAX = 1.3 * START_MS
-/** A host that has booted listens for this long. */
+/** How long a host listens to the cluster after booting, before it starts replicas. */
 const SETTLE_MS = 3_000
 
-/** Returns a fleet at rest, with the service `web`. */
+/** Returns a fleet that runs the service `web` and has reached a steady state. */
 function fleetOf(hosts: number, web: Partial<Service>, config: Partial<FleetConfig> = {}): Fleet {
   const fleet = new Fleet({
     seed: 1,
@@ -31,7 +31,7 @@ function fleetOf(hosts: number, web: Partial<Service>, config: Partial<FleetConf
 const spreadOf = (fleet: Fleet) => fleet.hosts.map(host => host.replicas.of('web').length)
 const msUntilExact = (fleet: Fleet) => fleet.cluster.runUntil(() => fleet.isExact(), 120_000, 10)
 
-/** Runs the fleet, and returns how much each count has grown. */
+/** Runs the fleet for `forMs`, and returns how much each counter increased. */
 function countsDuring(fleet: Fleet, forMs: number): Fleet['counts'] {
   const before = { ...fleet.counts }
   fleet.clock.advance(forMs)
@@ -84,7 +84,7 @@ test('the first replica starts without a delay, and only once', () => {
 
   fleet.wanted.set('web', 1)
 
-  expect(countsDuring(fleet, 200).starts).toBe(1) // the simulated balancer looks every 100 ms
+  expect(countsDuring(fleet, 200).starts).toBe(1) // the simulated load balancer runs a pass every 100 ms
   expect(countsDuring(fleet, 30_000).starts).toBe(0)
 })
 
@@ -189,7 +189,7 @@ test('a version that crashes everywhere is tried a few times, and is back soon a
 
   expect(starts).toBeLessThan(8 * 3 * (600 / 160))
   expect(replicas.length).toBeLessThanOrEqual(3 * 3)
-  expect(msUntilExact(fleet)).toBeLessThan(35_000) // the supervisor pauses for up to 30 s
+  expect(msUntilExact(fleet)).toBeLessThan(35_000) // the supervisor backs off for up to 30 s
 })
 
 test('if N does not fit, as many replicas run as fit, and those of a drained host stay', () => {

@@ -1,7 +1,10 @@
 import { expect, test } from 'vitest'
 import { runPlacement } from './random-run.ts'
 
-/** Returns a line for each wrong run. `npm run sim -- placement --seed N` repeats one. */
+/**
+ * Simulates each seed, and returns one line per problem. To repeat a run, use
+ * `npm run sim -- placement --seed N`.
+ */
 function problemsOf(seeds: readonly number[], trustsGossip = false): string[] {
   return seeds.flatMap(seed => {
     const { failure, violations } = runPlacement({ seed, trustsGossip })
@@ -16,7 +19,8 @@ test('after overlapping faults there are exactly N replicas, and no planned even
 test('without the asks before a drain, the same check finds a replica too few', {
   tags: 'slow',
 }, () => {
-  // Each of these seeds shows it. A change of the timing can repair one by chance.
+  // Each of these seeds shows the problem. There are several, because a change in timing can happen to
+  // fix any one of them.
   expect(problemsOf([3, 8, 38, 41, 64], true)).toContainEqual(expect.stringContaining('a drain on'))
 })
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { changesIn } from './census.ts'
 
-/** Lines of HAProxy 2.6. */
+/** Log lines from HAProxy 2.6. */
 const LOG = `[NOTICE]   (37) : Loading success.
 [WARNING]  (39) : Server web/slot1 is UP/READY (leaving forced maintenance).
 [WARNING]  (39) : Server web/slot1 is DOWN, reason: Layer7 timeout, check duration: 502ms. 12 active and 1 backup servers left. 2 sessions active, 0 requeued, 0 remaining in queue.
