@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { regressions } from './ratios.ts'
 
-test('the check of the benchmark accepts noise, and names a clear step back', () => {
+test('the benchmark check tolerates noise, but reports a clear regression', () => {
   const recorded = { GET: 1, POST: 1, memory: 1 }
   expect(regressions({ GET: 1.2, POST: 0.5, memory: 1.1 }, recorded)).toEqual([])
   expect(regressions({ GET: 1.2, POST: 1.5, memory: 1.2 }, recorded)).toEqual([
@@ -11,7 +11,7 @@ test('the check of the benchmark accepts noise, and names a clear step back', ()
 })
 
 test.each([{}, { GET: Number.NaN }, { PUT: 1 }])(
-  'the check fails if it cannot compare %o',
+  'the benchmark check fails if it cannot compare %o with the recorded results',
   measured => {
     expect(regressions(measured, { GET: 1 })).toHaveLength(1)
   },

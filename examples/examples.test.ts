@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { readApplication, withSecrets } from '../src/application/index.ts'
 
-test('the example with PostgreSQL is a valid file of an application', () => {
+test('the PostgreSQL example is a valid muster.yaml', () => {
   const text = readFileSync(new URL('postgres/muster.yaml', import.meta.url), 'utf8')
   const secrets = new Proxy({}, { get: () => 'a secret' })
   const { application } = withSecrets(

@@ -4,6 +4,6 @@ import { openApiDocument } from './api-documents.ts'
 
 const read = (path: string) => readFileSync(new URL(path, import.meta.url), 'utf8')
 
-test('schema/openapi.json says what the table of routes says (to renew: npx tsx scripts/renew.ts)', () => {
+test('schema/openapi.json matches the route table (to regenerate: npx tsx scripts/renew.ts)', () => {
   expect(JSON.parse(read('openapi.json'))).toEqual(JSON.parse(openApiDocument()))
 })

@@ -7,16 +7,16 @@ import { COMMON_SETTINGS, configurationDocument, schemaDocument } from './docume
 
 const root = fileURLToPath(new URL('../', import.meta.url))
 
-test('docs/reference/configuration.md says what the schema says (to renew: npx tsx scripts/renew.ts)', async () => {
+test('docs/reference/configuration.md matches the schema (to regenerate: npx tsx scripts/renew.ts)', async () => {
   await expect(configurationDocument()).toMatchFileSnapshot(`${root}docs/reference/configuration.md`)
 })
 
-test('schema/muster.schema.json is what the agent checks (to renew: npx tsx scripts/renew.ts)', () => {
+test('schema/muster.schema.json matches the schema that the agent uses (to regenerate: npx tsx scripts/renew.ts)', () => {
   const published: unknown = JSON.parse(readFileSync(`${root}schema/muster.schema.json`, 'utf8'))
   expect(published).toEqual(JSON.parse(schemaDocument()))
 })
 
-test("the examples of the common settings are together a valid application's file", () => {
+test('the examples of the common settings combine into a valid muster.yaml', () => {
   const file = new Document({})
   for (const [key, example] of COMMON_SETTINGS) file.setIn(key.split('.'), parse(example))
   const application = readApplication([{ path: 'muster.yaml', text: file.toString() }], {})

@@ -47,7 +47,7 @@ async function standIn(refusal: object, answer: (request: string, body: never) =
   return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, requests }
 }
 
-test('the hook for RFC 2136 checks its key without a change, and then moves the names', {
+test('the RFC 2136 hook checks its key without changing the zone, and moves the domains when it is activated', {
   tags: 'system',
 }, async () => {
   const records = [
@@ -80,7 +80,7 @@ test('the hook for RFC 2136 checks its key without a change, and then moves the 
   expect([await hook('activate'), await serial()]).toEqual([undefined, before])
 })
 
-test("the hook for Cloudflare moves 100 names with three requests, and keeps each record's proxy", {
+test("the Cloudflare hook moves 100 domains in three requests, and keeps each record's proxy setting", {
   tags: 'system',
 }, async () => {
   interface Row {
@@ -151,7 +151,7 @@ test("the hook for Cloudflare moves 100 names with three requests, and keeps eac
   expect([await hook('activate'), api.requests.length]).toEqual([undefined, 5])
 })
 
-test('the hook for Hetzner assigns the address once, and waits for the end of that action', {
+test('the Hetzner hook assigns the Floating IP only once, and waits for the action to finish', {
   tags: 'system',
 }, async () => {
   const address = { id: 7, ip: '203.0.113.50', server: 1 }

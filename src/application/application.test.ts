@@ -42,7 +42,7 @@ test('a service with domains gets a pool that only its hosts may serve', () => {
   })
 })
 
-test("notify gets the operator's secrets, and keeps the variables of a message", () => {
+test("secrets are substituted in `notify`, but the notification's own environment variables are left alone", () => {
   const text = `${HEAD}services: { web: { command: x } }\nnotify: post "\${CHAT}" $NOTIFY_NODE \${NOTIFY_STATUS}`
   expect(specOf(text, { CHAT: 'https://chat/1' })).toMatchObject({
     application: {
@@ -53,7 +53,7 @@ test("notify gets the operator's secrets, and keeps the variables of a message",
   expect(specOf(text).unset).toEqual([{ variable: 'CHAT', setting: ['notify'] }])
 })
 
-test('a database has nothing of the build', () => {
+test("a database's settings do not depend on the build", () => {
   const [release] = releasesOf(
     '  db: { image: pg, hosts: a, ports: ["5432:5432"], volumes: ["data:/d"] }',
   )
@@ -64,7 +64,7 @@ test('a database has nothing of the build', () => {
   })
 })
 
-test('a container takes the names of variables that Docker takes', () => {
+test('a container accepts any environment variable name that Docker accepts', () => {
   const [release] = releasesOf('  search: { image: s, environment: { a.b: c }, env: { a-b: d } }')
   expect(release?.settings.services['shop_search']?.env).toEqual({ 'a.b': 'c', 'a-b': 'd' })
 })
@@ -80,7 +80,7 @@ test('staging does not inherit the secrets of a container', () => {
   )
 })
 
-test('a secret is replaced once, and only in env', () => {
+test('a secret is substituted only in `env`, and its value is not expanded again', () => {
   const env = '{ B: "${S}", C: "$$S", D: "${NONE:-d}", E: "${EMPTY-e}" }'
   const [release] = releasesOf(`  w: { command: "x $S", env_file: .env, env: ${env} }`, {
     S: '$B\n',
@@ -127,17 +127,17 @@ test.each([
     '{ build: {}, volumes: ["./token:/token:ro"] }\nproviders: { consul: { token_file: token } }',
     /providers.consul.token_file makes it a secret/,
   ],
-])('the service %s is refused before any connection', (service, message) => {
+])('the service %s is refused before Muster connects to any host', (service, message) => {
   expect(() => specOf(`${HEAD}services:\n  web: ${service}`, { EMPTY: '' })).toThrow(message)
 })
 
-test('a backup.password of one letter is refused (S61)', () => {
+test('a one-character backup.password is refused (S61)', () => {
   const text = `${HEAD}services:\n  web: { command: x }\nbackup: { repository: "s3:a/b", password: "\${KEY}" }`
   expect(() => specOf(text, { KEY: 'a' })).toThrow('needs at least 12 characters')
   expect(() => specOf(text, { KEY: 'a'.repeat(12) })).not.toThrow()
 })
 
-test('each host needs only the secret files that its settings name', () => {
+test('each host gets only the secret files that its settings refer to', () => {
   const { application } = specOf(`${HEAD}services:
   web: { command: x, cwd: web, assets: ../assets }
   proxy: { image: x, volumes: ["./conf:/conf:ro"] }
@@ -156,12 +156,12 @@ providers: { etcd: { user: a, password_file: password, ca_file: ca.pem } }`)
   })
 })
 
-test('an application cannot have the name with which the pools of labels begin', () => {
+test('an application cannot be named "site", which is the prefix of pools created from labels', () => {
   const text = 'name: site\nhosts: [a]\nservices: {}'
   expect(() => readApplication([{ path: 'muster.yaml', text }], {})).toThrow('must not be "site"')
 })
 
-test('a file for staging needs its own name, and its hosts replace those of production', () => {
+test('a staging file must set its own name, and its hosts replace the production hosts', () => {
   const production = { path: 'muster.yaml', text: 'name: shop\nhosts: { a: }\nservices: {}' }
   const read = (text: string) => readApplication([production, { path: 'staging.yaml', text }], {})
   expect(() => read('hosts: [b]')).toThrow('must set its own "name"')
@@ -184,7 +184,7 @@ test.each([
   expect(deploy(complete).application.secrets).toHaveLength(1)
 })
 
-test('domains become routes and certificates, and a name with two pools is refused', () => {
+test('domains become routes and certificates, and a domain that is used by two pools is refused', () => {
   const pools = { a: { domains: ['*.x.org', '*'] }, b: { domains: ['b.x.org', 'http://plain'] } }
   expect(balancer.parse({ pools }).frontends['http']).toMatchObject({
     pool: 'a',
@@ -197,13 +197,13 @@ test('domains become routes and certificates, and a name with two pools is refus
   ])
 })
 
-test("an open quote in a container's migration is an error", () => {
+test("an unclosed quote in a container's `pre_deploy` command is an error", () => {
   expect(() => releasesOf(`  w: { image: shop, pre_deploy: "echo it's" }`)).toThrow(
     'pre_deploy: has an unclosed quote',
   )
 })
 
-test("a service's protections become settings of its pool, and only a balancer gets the password", () => {
+test("a service's protections become settings of its pool, and only load balancers get the password", () => {
   const web =
     '{ command: x, domains: a.org, basic_auth: { pool: "${WORD}" }, redirect_from: www.$NAME }'
   const variables = { WORD: 'PLANTED', NAME: 'a.org' }
@@ -222,7 +222,7 @@ test("a service's protections become settings of its pool, and only a balancer g
   expect(() => releasesOf('  job: { command: x, compress: true }')).toThrow('needs "domains"')
 })
 
-test('a new package restarts the processes, which would not load it otherwise', () => {
+test('changing `packages` restarts the processes, so that they load the new package', () => {
   const layerWith = (name: string) =>
     releasesOf(`  web: { command: x }\npackages: [${name}]`)[0]?.writableLayer
   expect(layerWith('php-gd')).not.toBe(layerWith('php-xml'))

@@ -28,7 +28,7 @@ import { formatTable } from './output/table.ts'
 import { waitForAgent } from './client/wait-for-agent.ts'
 import { ALL_ROUTES } from '../agent/routes.ts'
 
-test('a long option can have one dash or two, and all text after -- stays unchanged', () => {
+test('a long option can have one dash or two, and all arguments after -- stay unchanged', () => {
   expect(withTwoDashes(['agent', '-node=a', '--bind', 'x', '-o', 'json', '--', '-name'])).toEqual([
     'agent',
     '--node=a',
@@ -63,7 +63,7 @@ test('an unknown command is refused, even with --help, and a similar command is 
   expect(() => checkCommand(['dran'], commands)).toThrow('did you mean "drain"?')
 })
 
-test('text of other members cannot move the cursor, start a line or change the direction of text', () => {
+test('text from other members cannot move the cursor, start a new line or change the text direction', () => {
   const unseen = [
     '\u001b',
     '\u0085',
@@ -115,7 +115,7 @@ test('the output of a service cannot fake a log line', () => {
   expect(formatRecord(turned)).not.toMatch(/[\p{Cc}\p{Bidi_Control}]/u)
 })
 
-test('wrong usage gives exit status 2, a missing agent 3, and other errors 1', () => {
+test('a usage error exits with status 2, an unreachable agent with 3, and other errors with 1', () => {
   expect(
     [new UsageError('x'), Object.assign(new Error(), { code: 'RPC_UNREACHABLE' }), 'x'].map(exitCodeOf),
   ).toEqual([2, 3, 1])
@@ -142,7 +142,7 @@ test('commands wait for an agent that is starting', async () => {
   rmSync(directory, { recursive: true })
 })
 
-test('a request that the agent refuses as invalid, or a wrong configuration, counts as wrong usage', () => {
+test('a request that the agent rejects as invalid, or an invalid configuration, counts as a usage error', () => {
   expect([400, 414, 422, 500].map(status => exitCodeOf(new ApiResponseError(status, 'x')))).toEqual([
     2, 2, 2, 1,
   ])
@@ -189,7 +189,7 @@ test('an incomplete list of drains says that it is incomplete', async () => {
   expect(JSON.parse(json.stdout)).toMatchObject({ more: true })
 })
 
-test('drain says what to do with a server that only the template lists', async () => {
+test('drain explains what to do about a server that is only listed in the template', async () => {
   const staticServers = [{ name: 'web2', address: '10.0.0.12:8080', state: 'ready' }]
   const routes = {
     'POST /v1/drain': () => Promise.reject(new NotFoundError('no server is called that')),
@@ -202,7 +202,7 @@ test('drain says what to do with a server that only the template lists', async (
   await expect(drain('web3')).rejects.toThrow('no server is called that')
 })
 
-test('a search goes on after pages without a match', async () => {
+test('a log search continues past pages that contain no match', async () => {
   const line = { at: '2026-01-01T00:00:00.000Z', service: 'web', line: 'found' }
   const logs = async ({ after = '' }: RequestOf<'GET /v1/logs'>) => {
     const isLast = after.length === 3
@@ -214,7 +214,7 @@ test('a search goes on after pages without a match', async () => {
   expect(told.stdout).toMatch(/ found\n$/)
 })
 
-test('an empty access log says whether HAProxy writes one at all', async () => {
+test('if the access log is empty, logs says whether HAProxy writes one at all', async () => {
   const emptyLog = (lacksAccessLog: boolean, period: { since?: string } = {}) => {
     const routes = {
       'GET /v1/logs': async () => ({ lines: [], next: '', more: false }),
@@ -227,7 +227,7 @@ test('an empty access log says whether HAProxy writes one at all', async () => {
   expect((await emptyLog(false, { since: '5m' })).stderr).toContain('no requests in that period')
 })
 
-test('an import that changes what happens writes nothing, unless the operator accepts the differences', async () => {
+test('an import that would change behavior writes nothing unless the operator accepts the differences', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'muster-cli-'))
   const conf = join(dir, 'supervisord.conf')
   writeFileSync(conf, '[program:shop]\ncommand=/bin/true\numask=077\n')
@@ -242,7 +242,7 @@ test('an import that changes what happens writes nothing, unless the operator ac
   expect(stderr).toContain('Wrote')
 })
 
-test('an imported service joins a cluster and a pool; without them, a command to correct it is printed', async () => {
+test('an imported service can join a cluster and a pool, and without those options a corrected command is suggested', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'muster-cli-'))
   const conf = join(dir, 'supervisord.conf')
   writeFileSync(conf, '[program:web]\ncommand=node app.js --port 3000\n')
@@ -264,7 +264,7 @@ test('an imported service joins a cluster and a pool; without them, a command to
   })
 })
 
-test('an import inside a link such as current keeps the link', async () => {
+test('an import inside a symlinked directory such as current keeps the symlink in its paths', async () => {
   const [before, dir] = [process.cwd(), mkdtempSync(join(tmpdir(), 'muster-cli-'))]
   onTestFinished(() => {
     process.chdir(before)
@@ -280,7 +280,7 @@ test('an import inside a link such as current keeps the link', async () => {
   expect(readFileSync(join(dir, 'muster.yaml'), 'utf8')).toContain(`cwd: ${dir}/current\n`)
 })
 
-test('an import changes the file of a running HAProxy of Muster only after the agent has stopped', async () => {
+test("an import only replaces the configuration file of Muster's running HAProxy after the agent has been stopped", async () => {
   const dir = mkdtempSync(join(tmpdir(), 'muster-cli-'))
   const [path, master] = [join(dir, 'haproxy.cfg'), join(dir, 'haproxy-master.sock')]
   const state = 'LoadState=loaded\\nActiveState=active\\n'
@@ -298,7 +298,7 @@ test('an import changes the file of a running HAProxy of Muster only after the a
   expect([before, after]).toEqual(['present', 'imported'])
 })
 
-test('logs prints all lines into a pipe, and the newest 100 on a terminal', async () => {
+test('logs prints all lines to a pipe, but only the newest 100 to a terminal', async () => {
   const lines = Array.from({ length: 101 }, (_, number) => {
     return { at: '2026-11-21T12:00:00.000Z', service: 'web', line: `line ${number}` }
   })
@@ -316,7 +316,7 @@ test('logs prints all lines into a pipe, and the newest 100 on a terminal', asyn
   expect(counts).toEqual([101, 100])
 })
 
-test('logs --all-hosts names hosts that have failed or left', async () => {
+test('logs --all-hosts reports the hosts that have failed or left', async () => {
   const members = [
     { name: 'web-1', status: 'alive' },
     { name: 'web-2', status: 'failed' },
@@ -345,7 +345,7 @@ test('a restore has no option that skips the failing statements of a dump (V24)'
   await expect(restored).rejects.toThrow("unknown option '--ignore-errors'")
 })
 
-test('an empty plan id, from an unset variable, does not mean any plan', async () => {
+test('an empty plan ID, such as from an unset shell variable, is a usage error instead of matching any plan', async () => {
   await expect(runApply({ plan: '', socket: '/nowhere' })).rejects.toThrow(UsageError)
 })
 
@@ -372,7 +372,7 @@ test('status shows each server with its state and the reason', () => {
   expect(text).toContain('web   web-1   10.0.0.5:3000  ready  3         its agent says so')
 })
 
-test('the agent continues when nobody reads its log any more', async () => {
+test('the agent keeps running when the reader of its log output goes away', async () => {
   const out = new Writable({
     autoDestroy: false,
     write: (_chunk, _encoding, done) =>
@@ -410,7 +410,7 @@ function threeAddresses(moved: string[], refused?: string) {
   }
 }
 
-test('move-address moves the addresses of this balancer, and prints the way back for each', async () => {
+test("move-address moves this load balancer's virtual IPs, and prints the command to move each one back", async () => {
   const moved: string[] = []
   const run = (socket: string) => runMove({ socket, wait: false }, undefined)
   const { stderr, exit } = await toldBy(threeAddresses(moved), run)
@@ -418,7 +418,7 @@ test('move-address moves the addresses of this balancer, and prints the way back
   expect(stderr).toContain('to move it back: muster move-address web-1 --address 10.0.0.51')
 })
 
-test('move-address moves nothing if one move is refused, or a name is wrong', async () => {
+test('move-address moves nothing if one of the moves is refused or an argument is invalid', async () => {
   const moved: string[] = []
   const move = (to: string | undefined, options = {}) =>
     toldBy(threeAddresses(moved, '10.0.0.51'), socket =>

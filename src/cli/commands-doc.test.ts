@@ -39,7 +39,7 @@ test('docs/reference/commands.md begins with the commands of muster --help', () 
   expect(names).toEqual(COMMON_COMMANDS)
 })
 
-test('docs/reference/commands.md has the groups of muster help --all, in their order', () => {
+test('docs/reference/commands.md has the same groups as muster help --all, in the same order', () => {
   const groups = new Set(commands.map(command => `## ${command.helpGroup().replace(':', '')}`))
   expect(lines.filter(line => line.startsWith('## '))).toEqual([...groups])
 })

@@ -9,7 +9,7 @@ import { COMMON_COMMANDS, runMuster, wholeProgram } from './program.ts'
 
 const whole = await wholeProgram()
 
-test('muster up reads muster.yaml of the current directory', async () => {
+test('muster up reads muster.yaml from the current directory', async () => {
   const cwd = mkdtempSync(join(tmpdir(), 'up-'))
   onTestFinished(() => rmSync(cwd, { recursive: true }))
   writeFileSync(join(cwd, 'muster.yaml'), 'nonsense: 1\n')
@@ -24,7 +24,7 @@ const outputOf = (...args: string[]) =>
 const commandsIn = (help: string) => help.match(/(?<=^ {2})[a-z][\w-]*/gm)
 
 test.each(['--help', 'help'])(
-  'muster %s shows the common commands, and the way to the others',
+  'muster %s shows the common commands, and how to list the others',
   word => {
     const help = outputOf(word)
     expect(commandsIn(help)).toEqual(COMMON_COMMANDS)
@@ -66,7 +66,7 @@ test.each(['status', 'logs', 'members', 'backup', 'volumes'])(
   },
 )
 
-test('muster help --all lists all commands in groups, the daily ones first', () => {
+test('muster help --all lists all commands in groups, starting with the everyday ones', () => {
   const help = outputOf('help', '--all')
   expect(commandsIn(help)).toEqual([...whole.commands.map(command => command.name()), 'help'])
   expect(help).toMatch(
@@ -75,7 +75,7 @@ test('muster help --all lists all commands in groups, the daily ones first', () 
   expect(help).not.toContain('\nCommands:')
 })
 
-test('every command has an example, and -o if it prints data', () => {
+test('every command has an example, and those that print data have the -o option', () => {
   const { commands } = whole
   const withoutJson = commands.filter(({ options }) => !options.some(({ long }) => long === '--output'))
   expect(withoutJson.map(command => command.name())).toEqual(['run', 'up', 'agent', 'completion'])
@@ -86,7 +86,7 @@ test('every command has an example, and -o if it prints data', () => {
   }
 })
 
-test('muster agent runs only the words after -- as a service', async () => {
+test('muster agent only runs the arguments after -- as a service', async () => {
   await expect(runMuster(['agent', 'node', '--', 'app.js'])).rejects.toThrow(
     'unexpected argument "node"; write -- before a command',
   )

@@ -11,7 +11,7 @@ function addressesOf(balancer: string, cluster = KEYS) {
   return loadConfig({ files: [{ kind: 'file', path }] }, world).balancer?.address
 }
 
-test('a shared address is one text or a list, and is written as the kernel does', () => {
+test("a virtual IP can be a string or a list, and is normalized to the kernel's notation", () => {
   expect(addressesOf('address: 10.0.0.50')).toEqual(['10.0.0.50'])
   expect(addressesOf('address: [10.0.0.50, "FD00:0::0050"]')).toEqual(['10.0.0.50', 'fd00::50'])
 })
@@ -33,7 +33,7 @@ test.each([
   expect(() => addressesOf(balancer)).toThrow(reason)
 })
 
-test('a shared address needs both keys', () => {
+test('a virtual IP needs both the cluster key and the balancer key', () => {
   expect(() => addressesOf('address: 10.0.0.50', '')).toThrow(
     'needs cluster.encrypt and cluster.balancer_key',
   )

@@ -88,7 +88,7 @@ test('the agent uses every setting of `cluster`', () => {
   expect(told.filter(key => !isRead(key))).toEqual(['retry_join', 'retry_max'])
 })
 
-test('the agent reads the tags file at its start and refuses a file that is not a map of text', () => {
+test('the agent reads the tags file at startup, and refuses a file that is not a map of strings', () => {
   expect(load({ tags_file: '/tags.json' }).node.tags).toEqual({ kept: 'yes' })
   expect(load({ tags_file: '/not-there-yet.json' }).node.tags).toEqual({})
   const list = 'cluster.tags_file: /keyring.json: is not a JSON map of strings to strings'
@@ -100,7 +100,7 @@ test.each<[string, ConfigInput]>([
   ['serf.json', { files: [{ kind: 'file', path: '/serf.json' }] }],
   ['-discover', { flags: { discover: ['shop'] } }],
   ['MUSTER_CLUSTER_DISCOVER', { env: { MUSTER_CLUSTER_DISCOVER: 'shop' } }],
-])('the agent refuses discover from %s, and names join', (where, input) => {
+])('the agent refuses discover from %s, and suggests join instead', (where, input) => {
   const world = fakeWorld({
     '/muster.yaml': 'cluster: { discover: shop }',
     '/serf.json': '{"discover": "shop"}',
@@ -108,7 +108,7 @@ test.each<[string, ConfigInput]>([
   expect(() => loadConfig(input, world)).toThrow(new RegExp(`${where}.*not support.*mDNS.*join`))
 })
 
-test('the agent refuses protocol versions that have no queries', () => {
+test("the agent refuses protocol versions that don't support queries", () => {
   expect(() => load({ protocol: 3 })).toThrow('cluster.protocol: must be 4 or 5')
 })
 

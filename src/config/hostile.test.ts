@@ -20,7 +20,7 @@ test.for([
   expect(problems[0]?.message).toContain(words)
 })
 
-test('a Serf file with thousands of unknown keys shows places only for the first errors', () => {
+test('for a Serf file with thousands of unknown keys, only the first errors include a line and column', () => {
   const { problems } = serfSource('serf.json', keys(5000))
   expect(problems).toHaveLength(5000)
   expect([problems[0]?.where, problems[4999]?.where]).toEqual(['serf.json:1:2', undefined])

@@ -4,7 +4,7 @@ import { loadLastGood } from './last-good.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')
 
-test('the last good files are used with the current secrets, and a new file without a copy is ignored', () => {
+test('the last good configuration is loaded with the current secrets, and a new file without a saved copy is ignored', () => {
   const copies = { '/etc/muster/1.yaml': 'state_dir: /data\nnode: { name: good }' }
   const world = fakeWorld({
     '/etc/muster/1.yaml': 'state_dir: /data\nnode: { name: bad',

@@ -37,7 +37,7 @@ test('an empty configuration is valid and has the documented defaults', () => {
   expect(config.balancer).toBeUndefined()
 })
 
-test("an open quote in a container's command is an error with its place", () => {
+test("an unclosed quote in a container's command is reported with its line and column", () => {
   const service = (line: string) => () => load(`services:\n  web:\n    image: shop\n    ${line}\n`)
   expect(messageFor(service('command: sh -c "echo a b'))).toContain(
     'muster.yaml:4:14: services.web.command: has an unclosed quote',
@@ -47,7 +47,7 @@ test("an open quote in a container's command is an error with its place", () => 
   )
 })
 
-test("a host's own file cannot have a migration, and the key `release` leads to `pre_deploy`", () => {
+test("the agent's configuration cannot contain pre_deploy, and the key `release` gets `pre_deploy` as a suggestion", () => {
   const service = (line: string) => () =>
     load(`services:\n  web:\n    command: node app.js\n    ${line}\n`)
   expect(messageFor(service('pre_deploy: npm run migrate'))).toMatch(
@@ -56,7 +56,7 @@ test("a host's own file cannot have a migration, and the key `release` leads to 
   expect(messageFor(service('release: npm run migrate'))).toContain('did you mean "pre_deploy"?')
 })
 
-test('the error for an unknown key has its place and the most similar key', () => {
+test('the error for an unknown key shows its location and suggests the most similar key', () => {
   const message = messageFor(() =>
     load(
       'node: { name: web-1 }\nservices:\n  web:\n    command: node app.js\n    pool: web\n    prot: 8080\n',
@@ -71,17 +71,20 @@ test.each([
   ['check_health', /; did you mean .*"healthcheck"/],
   ['memory_limit', /; did you mean "mem_limit"( or "\w+")?\?\n/],
   ['xyzzy', /in services\.web\n[^]*docs\/reference\/configuration\.md/],
-])('O43: the unknown key %s gets near names instead of a list of all keys', (key, hint) => {
-  const message = messageFor(() => load(`services:\n  web:\n    command: x\n    ${key}: 1\n`))
-  expect(message).not.toContain('command, before,')
-  expect(message).toMatch(hint)
-})
+])(
+  'O43: the unknown key %s gets suggestions of similar keys instead of a list of all keys',
+  (key, hint) => {
+    const message = messageFor(() => load(`services:\n  web:\n    command: x\n    ${key}: 1\n`))
+    expect(message).not.toContain('command, before,')
+    expect(message).toMatch(hint)
+  },
+)
 
-test('an unknown key in a small section is followed by the allowed keys', () => {
+test('the error for an unknown key in a small section lists the allowed keys', () => {
   expect(messageFor(() => load('node: { xyzzy: 1 }'))).toContain('allowed: name,')
 })
 
-test('one error message lists all problems with their places', () => {
+test('one error message lists all problems with their locations', () => {
   const message = messageFor(() =>
     load('nod: {}\ncluster:\n  bind: nowhere\n  retry_interval: 30\nservices:\n  web: { pool: web }\n'),
   )
@@ -98,7 +101,7 @@ test('the error for an unknown key names the key, even if the setting can have t
   expect(message).toContain('unknown key "cokie" in balancer.pools.web.sticky; did you mean "cookie"?')
 })
 
-test('invalid YAML and duplicate keys cause errors with their places', () => {
+test('invalid YAML and duplicate keys are reported with their locations', () => {
   expect(messageFor(() => load('node: {name: a\ncluster: 1'))).toMatch(/^muster\.yaml:\d+:\d+: /)
   expect(messageFor(() => load('log: {}\nlog: {}'))).toContain(
     'muster.yaml:2:1: Map keys must be unique',
@@ -118,13 +121,13 @@ test('a list instead of a map causes an error that says what to write', () => {
   )
 })
 
-test('a file without settings is valid, but an empty one is an error, because a full disk can leave it', () => {
+test('a file without settings is valid, but a completely empty file is an error, because a full disk can cause that', () => {
   expect(load('{}').node.name).toBe('host-1')
   expect(load('# nothing\n').node.name).toBe('host-1')
   expect(() => load('\n')).toThrow('muster.yaml: is empty')
 })
 
-test('flags beat the environment, the environment beats files, and files beat defaults', () => {
+test('flags override environment variables, which override files, which override the defaults', () => {
   const yaml = 'node: { name: from-file }\nlog: { level: debug }\ncluster: { profile: wan }\n'
   const env = { MUSTER_NODE_NAME: 'from-env', MUSTER_LOG_LEVEL: 'warn' }
   const config = load(yaml, { env, flags: { node: ['from-flag'] } })
@@ -135,7 +138,7 @@ test('flags beat the environment, the environment beats files, and files beat de
   ])
 })
 
-test('join lists and event handlers of all sources are joined, and tags are merged by key, as in Serf', () => {
+test('join lists and event handlers from all sources are concatenated, and tags are merged by key, as in Serf', () => {
   const config = load(
     'cluster: { join: [10.0.0.1] }\nnode: { tags: { dc: a, rack: "1" } }\nevent_handlers: one.sh\n',
     {
@@ -151,7 +154,7 @@ test('join lists and event handlers of all sources are joined, and tags are merg
   expect(config.event_handlers).toEqual(['one.sh', 'user:deploy=two.sh'])
 })
 
-test('the routes of two files add up, an error names its own file, and a replaced list is named', () => {
+test('routes from two files are combined, an error names the file that caused it, and a replaced list causes a warning', () => {
   const site = (name: string, pool: string, port: number) => `balancer:
   pools: { ${name}: {} }
   frontends:
@@ -171,7 +174,7 @@ test('the routes of two files add up, an error names its own file, and a replace
   )
 })
 
-test('an error in a flag or variable names the flag or variable', () => {
+test('an error in a flag or environment variable names that flag or variable', () => {
   expect(messageFor(() => loadConfig({ flags: { bind: ['x y'] } }, worldWith({})))).toMatch(
     /^-bind: cluster.bind: "x y" is not an address/,
   )
@@ -183,7 +186,7 @@ test('an error in a flag or variable names the flag or variable', () => {
   )
 })
 
-test('a misspelled MUSTER_ variable causes a warning, not an error', () => {
+test('a misspelled MUSTER_ environment variable causes a warning, not an error', () => {
   const config = loadConfig({ env: { MUSTER_NODE_NAM: 'x', PATH: '/bin' } }, worldWith({}))
   expect(config.warnings).toEqual([
     'the environment variable MUSTER_NODE_NAM is not a setting; did you mean MUSTER_NODE_NAME?',
@@ -228,7 +231,7 @@ test('the agent reads the files of a configuration directory in alphabetical ord
   ])
 })
 
-test('by default, the agent checks a service over TCP on the address of gossip', () => {
+test('by default, the agent checks a service over TCP at its own gossip address', () => {
   const config = load(
     'cluster: { bind: 127.0.0.3 }\nservices:\n  web: { command: node app.js, env: { PORT: 3000 }, pool: web, port: 3000 }\n  api: { command: [node, api.js], pool: api, port: 4000, ip: 127.0.0.9, ready: { http: /up, timeout: 5s } }\n',
   )
@@ -242,7 +245,7 @@ test('by default, the agent checks a service over TCP on the address of gossip',
   expect(config.services[1]).toMatchObject({ ip: '127.0.0.9', ready: { http: '/up', timeout: 5000 } })
 })
 
-test('a balancer has the tag role=balancer unless another role is configured', () => {
+test('a load balancer has the tag role=balancer unless another role is configured', () => {
   expect(load('balancer: {}').node.tags).toEqual({ role: 'balancer' })
   expect(load('balancer: {}\nnode: { tags: { role: edge } }').node.tags).toEqual({ role: 'edge' })
 })
@@ -288,7 +291,7 @@ test("the agent refuses values that could break a line of HAProxy's configuratio
   )
 })
 
-test('paths in muster.yaml are relative to its folder, and paths in flags to the working directory', () => {
+test('paths in muster.yaml are relative to its directory, and paths in flags are relative to the working directory', () => {
   const world = worldWith({ 'etc/m.yaml': 'balancer: { template: ./lb.hbs }\nstate_dir: state\n' })
   const config = loadConfig(
     { files: [{ kind: 'file', path: 'etc/m.yaml' }], flags: { 'run-dir': ['run'] } },
@@ -301,7 +304,7 @@ test('paths in muster.yaml are relative to its folder, and paths in flags to the
   ])
 })
 
-test('the error for a socket path that is too long says the maximum length', () => {
+test('the error for a socket path that is too long states the maximum length', () => {
   const long = `/tmp/${'x'.repeat(92)}`
   expect(messageFor(() => loadConfig({ flags: { socket: [long] } }, worldWith({})))).toMatch(
     /^-socket: api.socket: .* at most 96 bytes/,
@@ -365,7 +368,7 @@ test('the agent uses the last good copy of a damaged keyring, but not of a missi
   expect(messageFor(() => loadConfig({ flags }, closed))).toContain('no such file')
 })
 
-test('addresses of gossip and RPC can be host names, as in Serf', () => {
+test('the gossip and RPC addresses can be hostnames, as in Serf', () => {
   const flags = { bind: ['web7.internal'], 'rpc-addr': ['web7.internal:7000'] }
   const { cluster } = loadConfig({ flags }, worldWith({}))
   expect(cluster.bind).toEqual({ ip: '10.0.0.7', port: 7946 })
@@ -396,7 +399,7 @@ test('the agent raises intervals below one second to one second and warns, as Se
   ])
 })
 
-test('the error for a missing file has its name', () => {
+test('the error for a missing file names the file', () => {
   expect(
     messageFor(() => loadConfig({ files: [{ kind: 'file', path: 'no.yaml' }] }, worldWith({}))),
   ).toContain('no.yaml: cannot be read: ENOENT')
@@ -436,7 +439,7 @@ test('without settings, a crashed service is always restarted, after at most 5 s
   expect(services[0]?.restart).toMatchObject({ max: 5_000, quarantine_after: 0 })
 })
 
-test('a command becomes the service web, with its settings from the environment', () => {
+test('a command on the command line becomes the service web, with its settings taken from environment variables', () => {
   const command = ['node', '/app']
   const env = { MUSTER_PORT: '8000', MUSTER_POOL: 'shop', MUSTER_READY: '/up', MUSTER_EXIT_AFTER: '3' }
   const config = loadConfig({ command, env }, worldWith({}))
@@ -457,7 +460,7 @@ test('a command becomes the service web, with its settings from the environment'
   expect(messageFor(() => loadConfig({ command, env: wrong }, worldWith({})))).toContain('MUSTER_PORT')
 })
 
-test("a container's muster.yaml and its command make one service", () => {
+test("a container's muster.yaml and its command are merged into one service", () => {
   const yaml = 'services: { web: { pool: shop, port: 8000, stop: { timeout: 3s } } }'
   const { services } = load(yaml, { command: ['./run'] })
   expect(services).toMatchObject([
@@ -465,7 +468,7 @@ test("a container's muster.yaml and its command make one service", () => {
   ])
 })
 
-test('the cluster key can come from a file, such as a secret of Docker', () => {
+test('the cluster key can come from a file, such as a Docker secret', () => {
   const key = Buffer.alloc(32, 7).toString('base64')
   const world = worldWith({ '/run/secrets/key': `${key}\n` })
   const env = { MUSTER_CLUSTER_ENCRYPT_FILE: '/run/secrets/key' }
@@ -474,7 +477,7 @@ test('the cluster key can come from a file, such as a secret of Docker', () => {
   expect(messageFor(missing)).toContain('MUSTER_CLUSTER_ENCRYPT_FILE')
 })
 
-test('dashboard.host needs a certificate, and a name that no route has', () => {
+test('dashboard.host needs a certificate, and must be a domain that no route uses', () => {
   const messageWith = (frontend: string) =>
     messageFor(() =>
       load(
@@ -487,7 +490,7 @@ test('dashboard.host needs a certificate, and a name that no route has', () => {
   expect(messageWith(`${tls}, routes: [{ host: ops.example.org, pool: web }]`)).toContain('has a route')
 })
 
-test('a variable reaches its service as it is written, in muster.yaml and in an env_file', () => {
+test('an environment variable reaches its service exactly as written, both in muster.yaml and in an env_file', () => {
   const yaml =
     'services: { web: { command: app, env_file: /a.env, env: { A: 007123, B: 1.10, C: 123456789012345678, D: True, E: 5 } } }'
   const file = 'KEY=ab#cd)e$f # a comment\nexport COLOUR=#fff\nPLAIN=a # b\nQUOTED="a # b"\r\n'

@@ -50,14 +50,14 @@ test.for([
   '{ frontends: { http: { tls: { hosts: shop.example.org } } } }',
   '{ pools: { web: { domains: "http://shop.example.org" } } }',
   '{ pools: { web: { domains: blog.example.org, redirect_from: shop.example.org } } }',
-])('an application cannot claim the name of another with %s', balancer => {
+])("an application cannot claim another application's domain with %s", balancer => {
   for (const name of ['blog', 'wiki'])
     expect(() => load({ shop: SHOP, [name]: balancer })).toThrow(
       'two applications claim shop.example.org',
     )
 })
 
-test('a route without a host cannot take a path from the application that has all other names', () => {
+test('a route without a host cannot take a path away from the application that serves all other domains', () => {
   for (const shop of ['{ pools: { web: { domains: "*" } } }', '{ frontends: { http: { pool: web } } }'])
     expect(() => load({ shop, blog: routed('path: /login') })).toThrow('claim all other domains')
 })
@@ -67,12 +67,12 @@ test.for([
   '{ pools: { web: { domains: ["*", "http://*.example.org"] } } }',
   '{ frontends: { http: { pool: web } } }',
   '{ frontends: { admin: { bind: ":8080", pool: web } } }',
-])('an application keeps its name beside another with %s', blog => {
+])('an application keeps its domain when another application uses %s', blog => {
   const { routes = [] } = load({ shop: SHOP, blog }).balancer?.frontends['http'] ?? {}
   expect(routes).toContainEqual({ host: ['shop.example.org'], path: null, pool: 'shop_web' })
 })
 
 test.for(['{ plain_pool: shop_web }', '{ labels: { pools: [shop_web] } }'])(
-  'an application cannot name the pool of another in %s',
+  "an application cannot refer to another application's pool in %s",
   blog => expect(() => load({ shop: SHOP, blog })).toThrow('there is no pool "blog_shop_web"'),
 )

@@ -10,7 +10,7 @@ function servicesOf(yaml: string) {
 
 const WEB = 'command: x, pool: web, port: auto'
 
-test('a number for scale means exactly that many, and the service is one template', () => {
+test('setting scale to a number fixes the replica count, and the service remains a single template', () => {
   expect(servicesOf(`{ web: { ${WEB}, scale: 3 } }`)).toMatchObject([
     { name: 'web', scale: { min: 3, max: 3 } },
   ])
@@ -24,7 +24,7 @@ test('scale.per_host gives this host exactly that many replicas, which may write
   ])
 })
 
-test('a container with scale may have volumes that it only reads', () => {
+test('a container with scale may have read-only volumes', () => {
   const [web] = servicesOf('{ web: { image: x, volumes: ["a:/a:ro", "b:/b:ro,z"], scale: 2 } }')
   expect(web?.ownsData).toBe(false)
 })

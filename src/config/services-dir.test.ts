@@ -30,7 +30,7 @@ function load(services: object = {}): AgentConfig {
 
 const namesOf = ({ services }: AgentConfig) => services.map(({ name }) => name).sort()
 
-test('settings in muster.yaml are added to a service directory, and beat its files', () => {
+test('settings in muster.yaml are merged with those of a service directory, and override its files', () => {
   write('web/run')
   write('web/timeout-kill', '500\n')
   write('web/down-signal', 'QUIT\n')
@@ -47,7 +47,7 @@ test('settings in muster.yaml are added to a service directory, and beat its fil
   expect(warnings).toEqual([])
 })
 
-test('finish has no time limit if timeout-finish is 0, and variables of muster.yaml are added', () => {
+test("timeout-finish 0 lifts the finish script's time limit, and environment variables from muster.yaml are added", () => {
   write('web/run')
   write('web/finish')
   write('web/timeout-finish', '0\n')
@@ -56,14 +56,14 @@ test('finish has no time limit if timeout-finish is 0, and variables of muster.y
   expect(services[0]?.env).toEqual({ S6_KEEP_ENV: '1', COLOR: 'green' })
 })
 
-test('a service with a file down does not run, also if muster.yaml has settings for it', () => {
+test('a service with a down file does not run, even if muster.yaml has settings for it', () => {
   write('web/run')
   write('web/down')
   write('other/run')
   expect(namesOf(load({ web: { pool: 'web', port: 80 } }))).toEqual(['other'])
 })
 
-test('a command in muster.yaml beats the service directory of the same name, with a warning', () => {
+test('a command in muster.yaml overrides the service directory of the same name, with a warning', () => {
   write('web/down')
   const { services, warnings } = load({ web: { command: ['node'] } })
   expect(services).toMatchObject([{ name: 'web', command: ['node'] }])
@@ -71,7 +71,7 @@ test('a command in muster.yaml beats the service directory of the same name, wit
   expect(warnings).toContainEqual(expect.stringMatching(/web: is not used, because services.web has/))
 })
 
-test('wrong service directories give warnings, and the others run', () => {
+test('invalid service directories cause warnings, and the other services still run', () => {
   write('good/run')
   write('README')
   write('numbers/run')
@@ -104,11 +104,11 @@ test('wrong service directories give warnings, and the others run', () => {
   ])
 })
 
-test('a missing services_dir is an error with its path', () => {
+test('a missing services_dir causes an error that includes its path', () => {
   expect(() => load()).toThrow(/services_dir cannot be read: ENOENT.*\/s'/)
 })
 
-test('1000 service directories are used, with a warning', () => {
+test('1000 service directories are all loaded, with a warning', () => {
   for (let i = 0; i < 1000; i++) write(`web-${i}/run`, '#!/bin/sh\n')
   const { services, warnings } = load()
   expect(services).toHaveLength(1000)

@@ -23,7 +23,7 @@ function complaintAbout(balancer: string): string {
   return 'no complaint'
 }
 
-test('a frontend can route two sites by host and path, with TLS certificates from the folder of muster.yaml', () => {
+test('a frontend can route two sites by host and path, with certificate paths relative to the configuration file', () => {
   const { frontends, pools } = load(`
   frontends:
     www:
@@ -83,7 +83,7 @@ test('the pool of a TCP frontend also has mode tcp, a server timeout of one hour
   })
 })
 
-test('a sticky pool can recognise clients by a cookie, their address or a header', () => {
+test('a sticky pool can recognize clients by a cookie, their address or a header', () => {
   const stickyOf = (yaml: string) =>
     load(`{ pools: { web: { sticky: ${yaml} } } }`).pools['web']?.sticky
   expect(stickyOf('cookie')).toEqual({ cookie: 'SRV', key: 'web' })
@@ -92,7 +92,7 @@ test('a sticky pool can recognise clients by a cookie, their address or a header
   expect(stickyOf('{ header: X-User }')).toEqual({ header: 'X-User' })
 })
 
-test("HAProxy checks server certificates against a file in the folder of muster.yaml, or against the host's CAs", () => {
+test("server certificates are verified against a CA file next to the configuration file, or against the host's CAs", () => {
   const tlsOf = (yaml: string) =>
     load(`{ pools: { web: { server_tls: ${yaml} } } }`).pools['web']?.server_tls
   expect(tlsOf('{ verify: required, ca: ca.pem }')).toEqual({ verify: 'required', ca: '/etc/m/ca.pem' })
@@ -103,7 +103,7 @@ test("HAProxy checks server certificates against a file in the folder of muster.
   expect(tlsOf('{ verify: none }')).toEqual({ verify: 'none' })
 })
 
-test('the error for a setting of the wrong type says what it takes, and default settings cause no errors', () => {
+test('the error for a setting of the wrong type says what is expected, and default settings cause no errors', () => {
   expect(complaintAbout('{ frontends: { a: { bind: 80, pool: w } } }')).toContain(
     'balancer.frontends.a.bind: must be an address such as :80, or a list of them, not 80',
   )
@@ -182,7 +182,7 @@ test.each([
   expect(complaintAbout(balancer)).toContain(words)
 })
 
-test("the user's own lines for HAProxy can be one line, a list or a text, and cannot begin another section", () => {
+test('extra HAProxy lines can be one line, a list or a multi-line string, and cannot start another section', () => {
   const { extra } = load(`
   frontends: { www: { bind: ":80", pool: web } }
   extra:
@@ -223,7 +223,7 @@ test('tls.hosts is all that a frontend needs', () => {
   expect(two.frontends['https']?.bind).toEqual([])
 })
 
-test('a name for which no authority would sign is refused', () => {
+test('a domain for which no certificate authority would issue a certificate is refused', () => {
   const complaint = (hosts: unknown) =>
     complaintAbout(JSON.stringify({ frontends: { http: { tls: { hosts } } } }))
   for (const host of [
@@ -243,7 +243,7 @@ test('a name for which no authority would sign is refused', () => {
   )
 })
 
-test('of the paths in domains, the longest comes first, and a whole name beats a path of all names', () => {
+test('routes from domains are ordered by longest path first, and a specific domain comes before a path on all domains', () => {
   const { frontends } = load(`
   pools:
     any: { domains: "*/api" }

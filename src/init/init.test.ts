@@ -58,7 +58,7 @@ test('the first host gets a configuration with a cluster key, which only root ca
   expect(balancer?.pools).toEqual({})
 })
 
-test('an operator can append services to the file, and give the balancer a pool in one line', async () => {
+test('an operator can append services to the generated file, and add a pool to the load balancer in one line', async () => {
   await configure(BALANCER)
   write(
     CONFIG_FILE,
@@ -75,7 +75,7 @@ test('an operator can append services to the file, and give the balancer a pool 
   expect(written().services).toMatchObject([{ name: 'web', pool: 'web' }])
 })
 
-test('a cluster can be founded with keys that were made before', async () => {
+test('a cluster can be created with existing keys', async () => {
   const [key, balancerKey] = [Buffer.alloc(32, 7), Buffer.alloc(32, 8)]
   write('/keys', `${key.toString('base64')}\n${balancerKey.toString('base64')}\n`)
   await configure({ ...BALANCER, ...(await givenKeys({ keyFile: join(root, 'keys') })) })
@@ -83,7 +83,7 @@ test('a cluster can be founded with keys that were made before', async () => {
   expect([...(written().cluster.balancer_key ?? [])]).toEqual([...balancerKey])
 })
 
-test('only the line for a second balancer has the balancer key, and only a balancer keeps it', async () => {
+test('only the join command for a load balancer includes the balancer key, and only a load balancer stores it', async () => {
   const { setup } = await configure(BALANCER)
   const { key, balancerKey } = setup
   expect(written().cluster.balancer_key).toHaveLength(32)
@@ -103,7 +103,7 @@ test('only the line for a second balancer has the balancer key, and only a balan
   expect(notes.join()).toContain('has no balancer key')
 })
 
-test('the file names the network interface and not its address, unless --bind is given', () => {
+test('the generated file names the network interface rather than its address, unless --bind is given', () => {
   const host = {
     name: 'lb',
     ips: ['10.0.0.9'],
@@ -119,7 +119,7 @@ test('the file names the network interface and not its address, unless --bind is
   expect(yamlFor('10.0.0.9')).toContain('bind: 10.0.0.9:7946')
 })
 
-test('a host that init has set up closes the ports of its servers', async () => {
+test('a host set up by muster init has its firewall enabled', async () => {
   await configure(BALANCER)
   expect(written().firewall.enabled).toBe(true)
 })
@@ -134,13 +134,13 @@ test('a host that was set up before keeps its configuration, unless --force is g
   expect(readFileSync(join(root, `${CONFIG_FILE}.old`), 'utf8')).toBe(before)
 })
 
-test('an invalid value is named, and nothing is written', async () => {
+test('an invalid value is reported, and nothing is written', async () => {
   await expect(configure({ ...BALANCER, key: 'short' })).rejects.toThrow('this is not a key')
   await expect(configure({ ...BALANCER, listen: 'x:y' })).rejects.toThrow('"x:y"')
   expect(() => statSync(join(root, CONFIG_FILE))).toThrow('ENOENT')
 })
 
-test('a program that already listens on the port of the balancer is named', async () => {
+test("a program that already listens on the load balancer's port is named in the error", async () => {
   const server = createServer().listen(0, '127.0.0.1')
   onTestFinished(() => void server.close())
   await once(server, 'listening')
@@ -154,7 +154,7 @@ test('a program that already listens on the port of the balancer is named', asyn
   await expect(configure({ ...BALANCER, listen: `:${port}` })).rejects.toThrow(holder)
 })
 
-test('a changed haproxy.cfg is found by the checksum of its package', async () => {
+test("a modified haproxy.cfg is detected by comparing it with the package's checksum", async () => {
   const [path, original] = ['/etc/haproxy/haproxy.cfg', 'global\n']
   const md5 = createHash('md5').update(original).digest('hex')
   const fields = [
@@ -173,13 +173,13 @@ test('a changed haproxy.cfg is found by the checksum of its package', async () =
   await configure(BALANCER)
 })
 
-test('a missing HAProxy is reported with the way to get it, and only on a balancer', async () => {
+test('a missing HAProxy is reported with installation instructions, but only on a load balancer', async () => {
   rmSync(join(root, 'usr'), { recursive: true })
   await expect(configure(BALANCER)).rejects.toThrow(/HAProxy is missing.*apt install haproxy/)
   await configure({})
 })
 
-test('a host that joins learns at once that its key or its name does not fit', async () => {
+test('a joining host is told immediately if its key is wrong or its name is taken', async () => {
   const key = Buffer.alloc(32, 7)
   const deps = { clock: systemClock, random: systemRandom, log: silentLog }
   await using serf = await startSerf(
@@ -215,7 +215,7 @@ test('a host can be set up while the host that it joins is down', async () => {
   )
 })
 
-test('the directory of the shell keeps a link such as current in its path', () => {
+test("the shell's working directory is reported without resolving symlinks such as current", () => {
   const [before, current] = [process.cwd(), join(root, 'current')]
   symlinkSync('usr', current)
   process.chdir(current)

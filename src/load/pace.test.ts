@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { Pace } from './pace.ts'
 
-test('the rate does not depend on the ticks, and at most one second of a stall is sent later', () => {
+test('the rate does not depend on the tick interval, and at most one second of a stall is made up afterward', () => {
   const pace = new Pace(333, 0)
   let sent = 0
   for (let ms = 0; ms <= 10_000; ms += 7) sent += pace.take(ms)
@@ -10,7 +10,7 @@ test('the rate does not depend on the ticks, and at most one second of a stall i
   expect(pace.take(0)).toBe(0)
 })
 
-test('a factor lets the rate rise and fall', () => {
+test('a factor scales the rate up or down', () => {
   const pace = new Pace(10, 0)
   expect([pace.take(1000, 8), pace.take(2000, 0), pace.take(3000)]).toEqual([80, 0, 10])
 })

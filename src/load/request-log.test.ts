@@ -4,7 +4,7 @@ import { RequestLog } from './request-log.ts'
 const good = { kind: 'good', server: 'web-1' } as const
 const reset = { kind: 'bad', error: 'ECONNRESET', mayHaveRun: true } as const
 
-test('every request ends once, as good, lost or unknown', () => {
+test('every request is counted exactly once, as good, lost or unknown', () => {
   const log = new RequestLog('r')
   const [a, b] = [log.start('close', 0), log.start('close', 0)]
   log.finish(a, good, 5)
@@ -20,7 +20,7 @@ test('every request ends once, as good, lost or unknown', () => {
   })
 })
 
-test('a POST without a response is unknown only if it was in flight at a kill', () => {
+test('a POST without a response counts as unknown only if it was in flight during a kill', () => {
   const log = new RequestLog('r')
   const before = log.start('post', 0)
   log.finish(before, reset, 1)
@@ -33,7 +33,7 @@ test('a POST without a response is unknown only if it was in flight at a kill', 
   expect(log.stats(10)).toMatchObject({ sent: 4, lost: 2, unknown: 2, postsAtKills: 2 })
 })
 
-test('a GET in flight at a kill is lost if it fails, and so is a POST that certainly did not run', () => {
+test('a GET that fails during a kill counts as lost, and so does a POST that definitely did not run', () => {
   const log = new RequestLog('r')
   const [get, post] = [log.start('close', 0), log.start('post', 0)]
   log.killBegins()
@@ -43,7 +43,7 @@ test('a GET in flight at a kill is lost if it fails, and so is a POST that certa
   expect(log.stats(1)).toMatchObject({ lost: 2, unknown: 0, postsAtKills: 1 })
 })
 
-test('a POST that ran twice counts as doubled, and one with a response that did not run counts as lost', () => {
+test('a POST that ran twice counts as doubled, and one that got a response but never ran counts as lost', () => {
   const log = new RequestLog('r')
   log.finish(log.start('post', 0), good, 1)
   log.beginAct('kill web-2')
@@ -57,7 +57,7 @@ test('a POST that ran twice counts as doubled, and one with a response that did 
   expect(kill).toMatchObject({ name: 'kill web-2', sent: 2, good: 1, lost: 1, doubled: 1 })
 })
 
-test('latencies are correct within 4 %, and the longest is exact', () => {
+test('latency percentiles are accurate to within 4 %, and the maximum is exact', () => {
   const log = new RequestLog('r')
   for (let ms = 1; ms <= 1000; ms++) log.finish(log.start('close', 0), good, ms)
   const { p50Ms, p99Ms, maxMs } = log.stats(1000).latencies
@@ -65,14 +65,14 @@ test('latencies are correct within 4 %, and the longest is exact', () => {
   expect(maxMs).toBe(1000)
 })
 
-test('the responses per second are those of the last complete second', () => {
+test('the response rate is taken from the last complete second', () => {
   const log = new RequestLog('r')
   for (let ms = 0; ms < 1000; ms += 10) log.finish(log.start('close', ms), good, ms)
   expect(log.stats(1500).perSecond).toBe(100)
   expect(log.stats(3500).perSecond).toBe(0)
 })
 
-test('invented server names and many failures do not fill the memory', () => {
+test('memory use stays bounded with thousands of server names and failures', () => {
   const log = new RequestLog('r')
   for (let i = 0; i < 3000; i++) {
     log.finish(log.start('close', 0), { kind: 'good', server: `s${i}` }, 1)
@@ -96,7 +96,7 @@ test('each kind of request has its own counts in each act', () => {
   expect(acts[1]?.kinds['keep-alive']?.latencies.maxMs).toBe(7)
 })
 
-test('a failed WebSocket message is unknown if its server was killed or its connection was opening', () => {
+test('a failed WebSocket message counts as unknown if its server was killed or its connection was opening during a kill', () => {
   const log = new RequestLog('r')
   const there = log.start('websocket', 0, 'web-1')
   const elsewhere = log.start('websocket', 0, 'web-2')
@@ -129,7 +129,7 @@ test('kills of several servers can overlap, and each ends separately', () => {
   expect(() => log.killEnds('web-1')).toThrow()
 })
 
-test('a WebSocket message with two echoes counts as doubled in the act that sent it', () => {
+test('a WebSocket message that is echoed twice counts as doubled in the act in which it was sent', () => {
   const log = new RequestLog('r')
   const sequence = log.start('websocket', 0, 'web-1')
   log.finish(sequence, good, 1)
@@ -138,14 +138,14 @@ test('a WebSocket message with two echoes counts as doubled in the act that sent
   expect(log.stats(1)).toMatchObject({ doubled: 1, acts: [{ doubled: 1 }, { doubled: 0 }] })
 })
 
-test('a slow response that was mostly delayed by the prover itself is counted separately', () => {
+test('a slow response that was mostly delayed by the load generator itself is counted separately', () => {
   const log = new RequestLog('r')
   for (const stalledMs of [0, 20, 90, 150]) log.finish(log.start('close', 0), good, 150, { stalledMs })
   log.finish(log.start('close', 0), good, 50, { stalledMs: 50 })
   expect(log.stats(1)).toMatchObject({ slow: 4, slowOwn: 2 })
 })
 
-test('a request that another server has answered does not count as in flight at the killed one', () => {
+test('a request that another server responded to does not count as in flight on the killed server', () => {
   const log = new RequestLog('r')
   const [elsewhere, there, broken] = [log.start('post', 0), log.start('post', 0), log.start('post', 0)]
   log.killBegins('web-2')

@@ -3,7 +3,7 @@ import { RequestLog } from './request-log.ts'
 import { LagMeter } from './lag-meter.ts'
 import { findObjections, lagWarning } from './verdict.ts'
 
-test('a stall of the prover is measured during and after it, and normal delays do not count', () => {
+test('a stall of the load generator is measured both during and after it, and normal delays are ignored', () => {
   const meter = new LagMeter(5, 0)
   meter.tick(5)
   meter.tick(12) // 2 ms late
@@ -14,7 +14,7 @@ test('a stall of the prover is measured during and after it, and normal delays d
   expect(meter.lag().maxMs).toBe(200)
 })
 
-test('the result warns if the load was late, and says how many slow responses this explains', () => {
+test('the result warns if the load generator fell behind, and says how many slow responses that explains', () => {
   const log = new RequestLog('r')
   log.finish(log.start('close', 0), { kind: 'good', server: undefined }, 500, { stalledMs: 400 })
   const said = lagWarning(log.stats(500), { p99Ms: 30, maxMs: 400 })
@@ -22,7 +22,7 @@ test('the result warns if the load was late, and says how many slow responses th
   expect(lagWarning(new RequestLog('r').stats(0), { p99Ms: 3, maxMs: 9 })).toBeUndefined()
 })
 
-test('a run with no responses or with a doubled request fails, but not one with unknown requests at a kill', () => {
+test('a run fails if it has no responses or a doubled request, but not because of unknown requests during a kill', () => {
   const log = new RequestLog('r')
   expect(findObjections(log.stats(0))).toHaveLength(1)
   log.finish(log.start('close', 0), { kind: 'good', server: undefined }, 1)
@@ -34,7 +34,7 @@ test('a run with no responses or with a doubled request fails, but not one with 
   expect(findObjections(log.stats(2))).toEqual(['1 request ran more than once'])
 })
 
-test('if all answered POSTs are missing in the ledger, the result asks whether it is the right one', () => {
+test('if no successful POST appears in the ledger, the result suggests checking that it is the right ledger', () => {
   const log = new RequestLog('r')
   for (let i = 0; i < 2; i++) log.finish(log.start('post', 0), { kind: 'good', server: undefined }, 1)
   log.reconcile([])
@@ -43,14 +43,14 @@ test('if all answered POSTs are missing in the ledger, the result asks whether i
   ])
 })
 
-test('if a ledger is missing, POSTs that are in no ledger are not lost', () => {
+test('if a ledger is missing, POSTs that appear in no ledger do not count as lost', () => {
   const log = new RequestLog('r')
   for (let i = 0; i < 2; i++) log.finish(log.start('post', 0), { kind: 'good', server: undefined }, 1)
   expect(log.reconcile(['r-0', 'r-0'], false)).toEqual({ doubled: ['r-0'], unexecuted: [] })
   expect(findObjections(log.stats(2))).toEqual(['1 request ran more than once'])
 })
 
-test('only the requests and WebSockets that a hung server has held may be lost', () => {
+test('lost requests and WebSocket messages are tolerated only if a hung server was holding them', () => {
   const log = new RequestLog('r')
   const timeout = { kind: 'bad', error: 'status 504', mayHaveRun: true } as const
   log.finish(log.start('websocket', 0), { kind: 'good', server: undefined }, 1)

@@ -8,7 +8,7 @@ import { apiRequest } from '../../src/cluster/api/index.ts'
 
 const SECRET = 'only-the-services-may-know-this'
 
-test('a good and a failed deploy show in the report, in muster status and on the page, also after a restart', {
+test('a successful and a failed deploy appear in the report, muster status and the dashboard, even after a restart', {
   tags: 'slow',
 }, async () => {
   await using fleet = await DeployTier.open([1, 2], { dashboard: { listen: '0.0.0.0:7375' } })
@@ -100,7 +100,7 @@ test('a good and a failed deploy show in the report, in muster status and on the
   )
 })
 
-test('the page shows a build with its last lines, and opens on the service that is in trouble', {
+test('the dashboard shows a build with its last lines of output, and opens the log of the service that is failing', {
   tags: 'slow',
 }, async () => {
   await using fleet = await DeployTier.open([1], { dashboard: { listen: '0.0.0.0:7375' } })

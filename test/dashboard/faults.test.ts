@@ -70,11 +70,11 @@ async function checkViews(page: Page, name: string): Promise<void> {
   await page.setViewportSize(WIDE.viewport)
 }
 
-test('the summary names a server that keeps crashing, and agrees with the load', () =>
+test("the summary names a server that keeps crashing, and its failure count matches the load generator's", () =>
   checkFault('crash loop'))
 
 test.each(Object.keys(FAULTS).filter(name => name !== 'crash loop'))(
-  'the summary is true, and agrees with the load: %s',
+  "the summary describes the fault, and its failure count matches the load generator's: %s",
   { tags: 'slow' },
   name => checkFault(name),
 )
@@ -109,7 +109,7 @@ async function checkFault(name: string): Promise<void> {
   )
 }
 
-test('the slider and muster history --at show the alert and the servers of that time', {
+test('the time slider and muster history --at show the alert and the servers as they were at that time', {
   tags: 'slow',
 }, async () => {
   await using shop = await Shop.open()
@@ -134,7 +134,7 @@ test('the slider and muster history --at show the alert and the servers of that 
   await page.locator('.past .entries', { hasText: '3 of 3 in rotation' }).waitFor()
 })
 
-test('an open page says that its agent is gone, and is right again soon after the next one is up', {
+test('an open dashboard says when its agent is gone, and recovers soon after the next agent starts', {
   tags: 'slow',
 }, async () => {
   await using shop = await Shop.open()
@@ -162,7 +162,7 @@ test('an open page says that its agent is gone, and is right again soon after th
   expect(shop.failedCount()).toBe(0)
 })
 
-test('the buttons drain, take back and restart, and muster history names the person', {
+test('the buttons drain a server, undo the drain and restart it, and muster history names the user', {
   tags: 'slow',
 }, async () => {
   await using shop = await Shop.open()
@@ -195,7 +195,7 @@ test('the buttons drain, take back and restart, and muster history names the per
   expect(shop.failedCount()).toBe(0)
 })
 
-test('a server that has ended with status 0 is no crash, and the page starts it again', {
+test('a server that exited with status 0 is not shown as crashed, and the dashboard can start it again', {
   tags: 'slow',
 }, async () => {
   await using shop = await Shop.open({ service: { restart: { when: 'on-failure' } } })

@@ -21,7 +21,7 @@ async function standUp(tier: Tier) {
   return { lb, first, second }
 }
 
-test("a host tells another one what a service's children use, and from which release it runs", async () => {
+test("a host tells another host the resource usage of a service's child processes, and which release the service runs", async () => {
   await using tier = await Tier.open()
   const current = join(tier.directory, 'current')
   const release = (name: string) => {
@@ -74,7 +74,7 @@ test('muster restart --on says that it needs a cluster key', { tags: 'slow' }, a
   await expect(tier.ask(lb, 'restart', 'web', '--on', 'web-2')).rejects.toThrow('need a cluster key')
 })
 
-test('a deploy that is stopped on the balancer goes back, and leaves the remaining hosts alone', {
+test('a deploy that is stopped on the load balancer rolls back, and leaves the remaining hosts alone', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -97,7 +97,7 @@ test('a deploy that is stopped on the balancer goes back, and leaves the remaini
   )
 })
 
-test('a deploy goes on to its end although the balancer cannot be told', { tags: 'slow' }, async () => {
+test('a deploy finishes even if it cannot report to the load balancer', { tags: 'slow' }, async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer(cluster, { api: { peer_port: false } }, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2, { cluster })

@@ -74,7 +74,7 @@ function grafanaQueries(): string[] {
     .map(({ expr }) => expr.replaceAll('$balancer', 'lb-1').replaceAll('$__rate_interval', '1m'))
 }
 
-test('Prometheus has data for each panel, and each alert follows its fault', {
+test('Prometheus has data for every Grafana panel, and each alert is triggered by its fault', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -118,7 +118,7 @@ test('Prometheus has data for each panel, and each alert follows its fault', {
   expect(alerts).toEqual(new Set(groups.flatMap(({ rules }) => rules.map(({ alert }) => alert))))
 })
 
-test('an alert fires unless exactly one balancer holds a shared address', {
+test('an alert fires unless exactly one load balancer holds a virtual IP', {
   tags: 'slow',
 }, async () => {
   /**
@@ -150,7 +150,7 @@ test('an alert fires unless exactly one balancer holds a shared address', {
   expect(await tier.exec(programPath('promtool'), 'test', 'rules', file)).toContain('SUCCESS')
 })
 
-test('an alert fires if a log sink is far behind, or lacks lines', { tags: 'slow' }, async () => {
+test('an alert fires if a log sink is far behind or has lost lines', { tags: 'slow' }, async () => {
   const well = {
     host: 'web-2',
     sink: 'otlp',

@@ -81,7 +81,7 @@ for (const [state, report] of Object.entries(REPORTS))
       expect(await flawsOf(page)).toEqual([])
     })
 
-test('the page shows a second fault, foreign texts as short plain text, and 200 servers as dots', async () => {
+test('the dashboard shows additional faults, renders untrusted strings as short plain text, and shows 200 servers as dots', async () => {
   await using agent = await ScriptedAgent.start(REPORTS.faults)
   await using page = await openPage(browser, agent.link())
   expect(await page.locator('.alerts b[title]').allInnerTexts()).toEqual([
@@ -117,7 +117,7 @@ test('the page shows a second fault, foreign texts as short plain text, and 200 
   expect(await page.locator('.dots button').count()).toBe(198)
 })
 
-test('of 30 pools, those in trouble are first, and one click shows which requests fail', async () => {
+test('with 30 pools, those with problems are listed first, and one click shows which requests are failing', async () => {
   await using agent = await ScriptedAgent.start(REPORTS.manyPools)
   await using page = await openPage(browser, agent.link(), { viewport: { width: 1400, height: 850 } })
   expect(await page.locator('.entries tbody').count()).toBe(30)
@@ -150,7 +150,7 @@ test('of 30 pools, those in trouble are first, and one click shows which request
   expect((await chart.locator('.line').first().getAttribute('d'))?.match(/M/g)).toHaveLength(2)
 })
 
-test('the search finds a container from each view', { tags: 'slow' }, async () => {
+test('the search finds a container from any view', { tags: 'slow' }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS['pools in trouble'])
   await using page = await openPage(browser, `${agent.link()}&view=hosts`)
   await page.locator('.alerts', { hasText: 'Requests to shop.example.org fail' }).waitFor()
@@ -163,7 +163,7 @@ test('the search finds a container from each view', { tags: 'slow' }, async () =
   expect(await flawsOf(page)).toEqual([])
 })
 
-test('what the metrics lack is one click away, and a card has the facts of a container', {
+test("one click explains why metrics are incomplete, and a container's card shows its details", {
   tags: 'slow',
 }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS['pools in trouble'])
@@ -182,7 +182,7 @@ test('what the metrics lack is one click away, and a card has the facts of a con
   )
 })
 
-test("applications in trouble are first, and an application's page has only its own alerts", async () => {
+test("applications with problems are listed first, and an application's page shows only its own alerts", async () => {
   await using agent = await ScriptedAgent.start(inTrouble(withApplications(7)))
   await using page = await openPage(browser, agent.link())
   const names = page.locator('.entries th > a')
@@ -201,7 +201,7 @@ test("applications in trouble are first, and an application's page has only its 
   await page.locator('.chart').first().locator('.deploy.look').waitFor({ state: 'attached' })
 })
 
-test('the counts of failed requests agree, and a failing server stays marked while it is idle (O42)', async () => {
+test('all counts of failed requests are consistent, and a failing server stays highlighted while it is idle (O42)', async () => {
   const [web] = REPORTS.well.pools
   const servers = web?.servers.map(server => ({ ...server, note: erring.note })) ?? []
   const changes = Array.from({ length: 9 }, (_, index) => ({
@@ -233,7 +233,7 @@ test('the counts of failed requests agree, and a failing server stays marked whi
   expect(await page.locator('.server.look').count()).toBe(servers.length)
 })
 
-test('a pool with replicas does not show a total that contradicts their number (O42)', async () => {
+test('a pool with replicas does not show a total that contradicts the replica count (O42)', async () => {
   const pools = REPORTS.scale.pools.map(pool => ({
     ...pool,
     servers: pool.servers.map((server, index) =>
@@ -245,7 +245,9 @@ test('a pool with replicas does not show a total that contradicts their number (
   await page.locator('.pool h2', { hasText: '4 in rotation, 1 out' }).waitFor()
 })
 
-test('no band and no count looks well while every request fails', { tags: 'slow' }, async () => {
+test('no server or traffic band looks healthy while every request is failing', {
+  tags: 'slow',
+}, async () => {
   const pools = REPORTS.well.pools.map(pool => ({
     ...pool,
     servers: pool.servers.map(server => ({ ...server, ...erring })),
@@ -263,7 +265,7 @@ test('no band and no count looks well while every request fails', { tags: 'slow'
   expect(bands[1]).toBe(bands[0])
 })
 
-test('an operator finds a server, and drains it against a guard, with the keyboard alone', {
+test('an operator can find a server and force a refused drain using only the keyboard', {
   tags: 'slow',
 }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS.well)
@@ -300,7 +302,9 @@ test('an operator finds a server, and drains it against a guard, with the keyboa
   expect(await focusOn(page)).toMatch(/^api-1/)
 })
 
-test('the past has its alerts and no buttons, and a link can name it', { tags: 'slow' }, async () => {
+test("the view of a past time shows that time's alerts and no buttons, and can be linked to", {
+  tags: 'slow',
+}, async () => {
   await using agent = await ScriptedAgent.start(REPORTS.crashing)
   await using page = await openPage(browser, `${agent.link()}&at=${NOW_MS - 100_000}`, {
     timezoneId: 'UTC',
@@ -322,7 +326,9 @@ test('the past has its alerts and no buttons, and a link can name it', { tags: '
   expect(page.url()).toMatch(/\/$/)
 })
 
-test('no calm summary stays while the agent is frozen or restarts', { tags: 'slow' }, async () => {
+test('the dashboard stops showing a healthy summary while the agent is frozen or restarting', {
+  tags: 'slow',
+}, async () => {
   await using agent = await ScriptedAgent.start(REPORTS.well)
   await using page = await openPage(browser, agent.link())
   const iconOf = () => page.locator('link').getAttribute('href')
@@ -349,7 +355,7 @@ test('no calm summary stays while the agent is frozen or restarts', { tags: 'slo
   await untilSummary(page, 'web has no server')
 })
 
-test('a viewer gets commands but no buttons, a hidden tab needs no stream, and an old key shows nothing', {
+test('a viewer sees commands instead of buttons, a hidden tab closes its stream, and a revoked key shows nothing', {
   tags: 'slow',
 }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS.crashing)

@@ -6,6 +6,9 @@ test.each([
   ['waits for a promise that nobody keeps', 11 * CASE_MS_MAX, 30, true],
   ['waits a while for a CPU', 3 * CASE_MS_MAX, 500, false],
   ['has only begun', 100, 3 * CASE_MS_MAX, false],
-])('a case that %s for %i ms, with %i ms of CPU time: hangs is %s', (_, wallMs, cpuMs, hangs) => {
-  expect(isTooLong(wallMs, cpuMs)).toBe(hangs)
-})
+])(
+  'a case that %s for %i ms and uses %i ms of CPU time counts as hanging: %s',
+  (_, wallMs, cpuMs, hangs) => {
+    expect(isTooLong(wallMs, cpuMs)).toBe(hangs)
+  },
+)

@@ -15,7 +15,7 @@ import { targets } from './targets.ts'
 const crew = [new CrewMember()]
 afterAll(() => Promise.all(crew.map(member => member.stop())))
 
-test.for(targets)('$name: every input of the corpus is read or refused', async target => {
+test.for(targets)('$name: every input in the corpus is either accepted or refused', async target => {
   const run = target.start(seededRandom(1))
   expect(target.corpus.length).toBeGreaterThan(1)
   for (const sample of target.corpus)
@@ -23,7 +23,7 @@ test.for(targets)('$name: every input of the corpus is read or refused', async t
 })
 
 test.for(targets)(
-  '$name: broken inputs are read or refused; nothing escapes, hangs or grows',
+  '$name: mutated inputs are accepted or refused, without an unexpected error, a hang or runaway memory use',
   { tags: 'slow' },
   async target => {
     const report = await fuzz(target, crew, { cases: target.casesInTest, seed: 9041 })
@@ -53,7 +53,7 @@ test.each([
   [['--nonsense'], 2],
   [['--seconds', 'x'], 2],
   [['more'], 2],
-])('npm run fuzz -- %s explains itself and ends with %i', async (argv, code) => {
+])('npm run fuzz -- %s prints its usage and exits with %i', async (argv, code) => {
   const main = fileURLToPath(new URL('main.ts', import.meta.url))
   const { exitCode, said, told } = await new Promise<{ exitCode: unknown; said: string; told: string }>(
     done =>

@@ -33,7 +33,7 @@ function noting(cluster: Tier): string {
 const FLAPS_MAX = 15
 
 // This test takes the longest, so it starts first.
-test.concurrent('events of a flapping member are held back, which Serf does not do, and members -detailed counts them (serf#269)', async () => {
+test.concurrent('unlike Serf, Muster holds back the events of a flapping member, and members -detailed counts the flaps (serf#269)', async () => {
   await using cluster = Tier.ofAgents('-profile=local')
   const handler = noting(cluster)
   const flags = [`-event-handler=member-join,member-failed=${handler}`]
@@ -80,7 +80,7 @@ test.concurrent('events of a flapping member are held back, which Serf does not 
   await until(ours, 'alive') // the member has stayed up long enough
 })
 
-test.concurrent('an event handler is told of a member that left and came back within a second (serf#393, serf#465)', async () => {
+test.concurrent('an event handler sees both events when a member leaves and rejoins within a second (serf#393, serf#465)', async () => {
   await using cluster = Tier.ofAgents('-profile=local')
   const handler = noting(cluster)
   const flags = [`-event-handler=member-join,member-leave=${handler}`]
@@ -127,7 +127,7 @@ test.concurrent('an event handler is told of a member that left and came back wi
   )
 })
 
-test.concurrent('a slow event handler delays no other handler, as it does in Serf', async () => {
+test.concurrent("unlike in Serf, a slow event handler doesn't delay other handlers", async () => {
   await using cluster = Tier.ofAgents('-profile=local')
   const released = join(cluster.directory, 'released')
   const note = (word: string) => `echo ${word} >> ${cluster.directory}/$SERF_SELF_NAME`
@@ -168,7 +168,7 @@ test.concurrent('a slow event handler delays no other handler, as it does in Ser
     )
 })
 
-test.concurrent('a single newcomer with the same name does not shut down the older node', async () => {
+test.concurrent("a new node with the same name doesn't shut down a single existing node", async () => {
   // Default profile, because `-join` waits only a second in the `local` profile.
   await using theirs = Tier.ofAgents()
   const older = await theirs.start('serf', 'twin', 1)
@@ -195,7 +195,7 @@ test.concurrent('a single newcomer with the same name does not shut down the old
   ])
 })
 
-test.concurrent('a container that returns with its old name and a new address is accepted at once, and a node that takes the name of a living one is not', async () => {
+test.concurrent("a container that returns with its old name and a new address is accepted at once, but a live node's name can't be taken", async () => {
   await using cluster = Tier.ofAgents('-profile=local')
   const real = await cluster.start('serf', 'real', 1)
   const ours = await cluster.start('muster', 'ours', 2, [`-join=${real.address}`])
@@ -225,7 +225,7 @@ test.concurrent('a container that returns with its old name and a new address is
   expect(await addressSeenBy(ours)).toEqual([`${back.address} alive`])
 })
 
-test.concurrent('a cluster without its seed forms again after all members were off, whichever starts first (serf#333)', async () => {
+test.concurrent('a cluster re-forms without its seed after all members were down, whichever member starts first (serf#333)', async () => {
   for (const kind of ['serf', 'muster'] as const) {
     await using cluster = Tier.ofAgents('-profile=local')
     const seed = await cluster.start(kind, 'seed', 1)
@@ -273,7 +273,7 @@ test.concurrent('a cluster without its seed forms again after all members were o
   }
 })
 
-test.concurrent('a node that was down during a key change is named in one line by its own log, by the cluster and by doctor (serf#579)', async () => {
+test.concurrent("a node that missed a key change is reported in its own log, in the cluster's log and by doctor (serf#579)", async () => {
   const key = () => randomBytes(16).toString('base64')
   const [old, fresh] = [key(), key()]
   await using cluster = Tier.ofAgents('-profile=local')

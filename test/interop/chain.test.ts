@@ -24,7 +24,7 @@ import { eventually } from '../harness/wait.ts'
 const deps = { clock: systemClock, random: systemRandom, log: silentLog }
 const LOCAL = { profile: 'local' } // detects a vanished member within a second or two
 
-test("a server that dies and one that leaves while the balancer's agent is down get no traffic from the next agent", {
+test("servers that die or leave while the load balancer's agent is down get no traffic from the next agent", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -121,7 +121,9 @@ test('a classic template refuses a Serf agent whose name would break hand-made h
   expect(files().filter(file => !before.includes(file) && !expected.test(file))).toEqual([])
 })
 
-test('the pool is exactly right after 60 simultaneous joins and leaves', { tags: 'slow' }, async () => {
+test('the pool has exactly the right servers after 60 simultaneous joins and leaves', {
+  tags: 'slow',
+}, async () => {
   await using tier = await Tier.open()
   tier.defaultKey = undefined
   await using scope = new Scope()

@@ -99,7 +99,7 @@ for (const [at, order] of orders.entries()) {
   })
 }
 
-test('Serf and Muster agents agree during and after a cut link, a one-way loss of packets and a freeze', {
+test('Serf and Muster agents agree during and after a broken link, one-way packet loss and a freeze', {
   tags: 'slow',
 }, async () => {
   const machines = await Machines.open(Object.values(HOSTS))

@@ -37,7 +37,7 @@ function script(tier: Tier, name: string, text: string): string {
   return path
 }
 
-test.concurrent('the handlers of a hand-made Serf balancer add a Muster backend to its configuration and remove it', async () => {
+test.concurrent('the handlers of a hand-made Serf load balancer add a Muster backend to its configuration, and remove it again', async () => {
   await using tier = await Tier.open()
   const head = [
     'defaults',

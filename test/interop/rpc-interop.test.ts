@@ -56,7 +56,7 @@ async function keysAt(agent: ClusterAgent): Promise<string[]> {
   return lines.filter(line => line.endsWith(']')).map(line => line.trim().replace(/ +/, ' '))
 }
 
-test.concurrent('serf keys rotates the keys at a Serf or a Muster agent, and all agents keep them in their files', async () => {
+test.concurrent('serf keys rotates the keys through a Serf or a Muster agent, and every agent saves them in its keyring file', async () => {
   await using cluster = Tier.ofAgents()
   const fileOf = (name: string) => join(cluster.directory, `${name}.json`)
   for (const name of ['real', 'ours']) writeFileSync(fileOf(name), JSON.stringify([OLD]))
@@ -87,7 +87,7 @@ test.concurrent('serf keys rotates the keys at a Serf or a Muster agent, and all
   )
 })
 
-test.concurrent('serf keys prints the same errors at a Muster agent as at a Serf agent, without encryption and with an invalid key', async () => {
+test.concurrent('serf keys prints the same errors for a Muster agent as for a Serf agent, without encryption or with an invalid key', async () => {
   await using cluster = Tier.ofAgents('-profile=local')
   const real = await cluster.start('serf', 'real', 1)
   const ours = await cluster.start('muster', 'ours', 2, [`-join=${real.address}`])

@@ -55,7 +55,7 @@ test('serf members lists the members of a Muster agent', async () => {
   ])
 })
 
-test.concurrent('serf event at a Muster agent runs the handler of each member', async () => {
+test.concurrent('serf event, sent through a Muster agent, runs the handler on every member', async () => {
   await serf(ours, 'event', 'by-serf', 'v1')
   expect(await handled('by-serf')).toEqual(['ours v1', 'stock v1'])
 })
@@ -65,7 +65,7 @@ test.concurrent('muster event runs the handler of each member', async () => {
   expect(await handled('by-muster')).toEqual(['ours v2', 'stock v2'])
 })
 
-test.concurrent('serf query at a Muster agent gets the response of each member', async () => {
+test.concurrent('serf query, sent through a Muster agent, gets a response from every member', async () => {
   const json = await serf(ours, 'query', '-format=json', '-timeout=5s', 'greet', 'you')
   expect(JSON.parse(json)).toMatchObject({ Responses: { ours: 'hello you\n', stock: 'hello you\n' } })
 })
@@ -101,7 +101,7 @@ test.concurrent('muster tags shows and changes what serf tags has set, and other
   )
 })
 
-test.concurrent('serf info, rtt, reachability and monitor work at a Muster agent', async () => {
+test.concurrent('serf info, rtt, reachability and monitor work with a Muster agent', async () => {
   expect(await serf(ours, 'info')).toContain('name = ours')
   // Retry, because an agent knows a member's network coordinate only after probing the member.
   for (const [agent, other] of [

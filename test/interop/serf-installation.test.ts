@@ -88,7 +88,7 @@ function installation(root: string): void {
   chmodSync(join(root, 'path/logger'), 0o755)
 }
 
-test('the files and data of a Serf installation start Muster unchanged, and then Serf again', async () => {
+test("Muster starts from a Serf installation's unchanged files and data, and Serf can take over again afterwards", async () => {
   const root = mkdtempSync(join(tmpdir(), 'serf-installation-'))
   installation(root)
   await using namespace = await Namespace.open({ ownNetwork: true })

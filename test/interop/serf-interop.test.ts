@@ -165,7 +165,7 @@ for (const encrypted of [false, true]) {
   })
 }
 
-test('a Serf agent that leaves is left, a killed one is failed, and a forced out one is left', async () => {
+test('a Serf agent is shown as left after leaving, as failed after being killed, and as left after a force-leave', async () => {
   const { serf, events, at } = await ours('muster')
   // With `-join`, an agent exits if the response is late.
   const joining = ['-retry-join', at, '-retry-interval', '1s']
@@ -185,7 +185,7 @@ test('a Serf agent that leaves is left, a killed one is failed, and a forced out
   ])
 })
 
-test('a Serf agent that forces us out while we are alive sees us alive again (refutation)', async () => {
+test('if a Serf agent force-leaves a live Muster agent, Muster refutes it and is seen as alive again', async () => {
   const real = await realSerf('real')
   const { serf } = await ours('muster')
   // Serf broadcasts a force-leave only if another member is alive, and the target already counts as

@@ -7,7 +7,7 @@ import { Tier } from '../harness/tier.ts'
 
 const MAKES = ['serf', 'muster'] as const
 
-test('tags that were set at run time are there after the next start of a Serf or a Muster agent, in the same bytes', async () => {
+test('Serf and Muster save tags that were set at run time in identical files, and either agent loads them on its next start', async () => {
   await using cluster = Tier.ofAgents()
   const written: Record<string, string> = {}
   for (const [host, kind] of MAKES.entries()) {

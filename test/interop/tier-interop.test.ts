@@ -3,7 +3,7 @@ import { serf } from '../harness/members.ts'
 import { askMany, Tier } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
 
-test('a web server beside a stock Serf agent gets traffic while the agent has the tag role=backend and has not left', async () => {
+test("a web server next to a stock Serf agent gets traffic as long as the agent has the tag role=backend and hasn't left", async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer()
   await eventually(

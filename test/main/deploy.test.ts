@@ -9,7 +9,7 @@ import { loadOn, verdictOn } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
 import { deploy, openShop, pidsOn, SECRET, untilAllRun } from '../support/deployed-shop.ts'
 
-test('a deploy, a deploy that does not start, and a rollback lose no request and show no secret', {
+test('a deploy, a deploy that fails to start, and a rollback lose no request and show no secret', {
   tags: 'root',
 }, async () => {
   await using fleet = await openShop([1, 2])

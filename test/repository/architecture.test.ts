@@ -151,7 +151,7 @@ function split(path: string): { module: string; inside: string } {
 }
 const moduleOf = (path: string) => split(path).module
 
-test('every module has its place in a level', () => {
+test('every module is listed in a level', () => {
   expect([...new Set(files.map(moduleOf))].sort()).toEqual(MODULES.toSorted())
 })
 
@@ -167,7 +167,7 @@ test('a module imports only modules that come before it', () => {
   expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
 
-test('no file imports itself through other files, not even for types', () => {
+test('there are no import cycles, not even for types', () => {
   const paths = [...files.map(name => join(src, name)), ...rigFiles]
   const targetsOf = (path: string) =>
     importsOf(path).flatMap(({ target }) =>
@@ -204,7 +204,7 @@ test('no file imports itself through other files, not even for types', () => {
 // - `api/server.ts` is separate because it loads zod, which the API's clients must not load.
 // - `rollout/client.ts` is the part of a deploy that commands also use. It loads only the API client.
 // - `diagnostics/checks.ts` plays the same role for `muster doctor`.
-test('other modules import a module only by its index.ts, or by its schema.ts', () => {
+test('a module is imported only through its index.ts, its schema.ts or a few other listed files', () => {
   const isEntrance = (to: string) =>
     /^(index|routes|responses|sentences|(\w+\/)?schema)\.ts$/.test(split(to).inside) ||
     to.startsWith('cluster/api/responses/') ||
@@ -232,7 +232,7 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
   expect(rest.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
 
-test('the laptop and a server share only the protocol of a deploy, and its planner uses no driver', () => {
+test("the deploy code for the user's machine and for a host share only the protocol, and the planner uses no driver", () => {
   const wrong = local.filter(({ file, to }) => {
     if (file.endsWith('.test.ts') || moduleOf(file) !== 'deploy' || moduleOf(to) !== 'deploy')
       return false
@@ -242,7 +242,7 @@ test('the laptop and a server share only the protocol of a deploy, and its plann
   expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
 
-test('only cluster/tags knows how the tags of pools and the role of balancers are written', () => {
+test('only cluster/tags knows the format of pool tags and of the load balancer role', () => {
   const readsTag = /['`]pool\.(['`]|\$\{)|(\['role'\]|\.role)[^\n]*'(balancer|backend)'/
   const readers = files.filter(
     name =>
@@ -294,7 +294,7 @@ test("root never builds a path that leads into an application's files", () => {
   ).toEqual([])
 })
 
-test('programs that walk a directory tree run confined, unless root itself has written that tree', () => {
+test('programs that walk a directory tree run confined, unless root itself wrote that tree', () => {
   const walks =
     /([[=]|spawn\() *['"`](find|du|cp|mv|rm|tar|chown|chmod|rsync|sqlite3)['"` ]|\b(cp|cpSync|opendir|opendirSync)\(|(rm|rmSync|readdir|readdirSync)\([^)]*recursive/
   const confined = filesWith(/\brunConfined\(/)
@@ -330,7 +330,7 @@ test('nothing that ships imports from outside src/', () => {
   expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
 
-test('the test rigs import each other in one direction', () => {
+test('the test rigs import only the other rigs that they are allowed to', () => {
   const rigOf = (path: string) => /^test\/([^/]+)\//.exec(path)?.[1]
   const wrong = rigFiles
     .filter(path => !path.endsWith('.test.ts'))
@@ -353,12 +353,12 @@ const isExempt = (path: string) =>
   /\.test\.ts$|^index\.tsx?$/.test(split(path).inside) ||
   ['agent/start.ts', 'cluster/api/server.ts'].includes(path)
 
-test('every folder of a module has its place in the order', () => {
+test("every directory of a module is listed in the module's import order", () => {
   const missing = files.filter(name => !isExempt(name) && !foldersOf(name).includes(folderOf(name)))
   expect(missing).toEqual([])
 })
 
-test('a folder of a module imports only folders that come before it in the order', () => {
+test('a directory of a module imports only directories that come before it in the order', () => {
   const wrong = local.flatMap(({ file, to }) => {
     const [name, from] = [moduleOf(file), file.replace(/^src\//, '')]
     if (name !== moduleOf(to) || isExempt(from) || isExempt(to)) return []
@@ -374,7 +374,7 @@ const world =
   /\b(setTimeout|setInterval|Date\.now|Math\.random|randomBytes|performance\.now)\b\s*\(|(?<![-\w])process\.(?!env\b)\w/
 const worldModules = /^node:(fs|net|dgram|child_process|http|https|dns|os|tls)/
 
-test('the world is touched in drivers, base and cli only', () => {
+test('only drivers, base/tools and cli use I/O, timers, the clock or randomness', () => {
   const simulator = readdirSync(join(root, 'test/simulator'), { recursive: true, encoding: 'utf8' })
   const outside = [
     ...files,

@@ -26,7 +26,7 @@ function citationsIn(file: string, text: string): { page: string; section: strin
   )
 }
 
-test('every section of the wire reference that code or tests cite exists', () => {
+test('every section of the wire reference that is cited in code or tests exists', () => {
   const files = ['src', 'bench', 'test'].flatMap(folder =>
     readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' }).map(
       name => `${folder}/${name}`,

@@ -71,11 +71,11 @@ test.each([
   '`${command} --pool ${pool}`',
   "'docker logs ' + name",
   '<code>muster why {name}</code>',
-])('the check finds the value in %s', code => {
+])('the check finds the unquoted value in %s', code => {
   expect(unquotedValues('a.tsx', code)).toEqual(['a.tsx:1'])
 })
 
-test('only the tag shell puts a value into a command', () => {
+test('values are inserted into commands only with the shell template tag', () => {
   const files = readdirSync(SOURCE, { recursive: true, encoding: 'utf8' })
   const found = files
     .filter(file => /(?<!\.test)\.tsx?$/.test(file) && !EXCEPTIONS.includes(file))

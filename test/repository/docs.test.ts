@@ -29,13 +29,13 @@ const APPLICATION = { name: 'shop', hosts: ['203.0.113.10', '203.0.113.11'], ser
 const files = execFileSync('git', ['ls-files', '-z'], { cwd: ROOT, encoding: 'utf8' }).split('\0')
 const pages = files.filter(file => file.endsWith('.md'))
 
-test('each relative link in a Markdown file leads to a file and a heading', () => {
+test('every relative link in a Markdown file points to an existing file and heading', () => {
   const links = pages.flatMap(page => linksOf(page).map(target => ({ page, target })))
   expect(links.length).toBeGreaterThan(300)
   expect(links.filter(({ target }) => !exists(target))).toEqual([])
 })
 
-test('each page and heading of the manual that a file names by its path exists', () => {
+test('every page and heading of the manual that a file mentions by path exists', () => {
   const cited = files
     .filter(file => file !== '' && !/\.(png|gz)$/.test(file) && !file.startsWith('test/fixtures/'))
     .flatMap(file =>
@@ -45,7 +45,7 @@ test('each page and heading of the manual that a file names by its path exists',
   expect(cited.filter(({ target }) => !exists(target))).toEqual([])
 })
 
-test('a reader gets from docs/README.md to each page of the manual', () => {
+test('every page of the manual can be reached from docs/README.md', () => {
   const manual = pages.filter(page => page.startsWith('docs/'))
   const reached = new Set(['docs/README.md'])
   for (const page of reached)
@@ -53,7 +53,7 @@ test('a reader gets from docs/README.md to each page of the manual', () => {
   expect(manual.filter(page => !reached.has(page))).toEqual([])
 })
 
-test('the index of the decisions lists each of them', () => {
+test('the index of decisions lists every decision', () => {
   const index = 'docs/decisions/README.md'
   const decisions = pages.filter(page => dirname(page) === dirname(index) && page !== index)
   expect(linksOf(index).sort()).toEqual(decisions)

@@ -22,20 +22,22 @@ test('the example configuration of the package is valid', () => {
   expect(config.warnings).toEqual([])
 })
 
-test("a shell can read the package's scripts", () => {
+test("the package's maintainer scripts have valid shell syntax", () => {
   const scripts = readdirSync(PACKAGING).filter(name => /^p(re|ost)/.test(name))
   expect(scripts).toEqual(['postinst', 'postrm', 'prerm'])
   for (const name of scripts) execFileSync('sh', ['-n', resolve(PACKAGING, name)])
 })
 
-test('the unit restricts its processes, and takes no message of a service', { tags: 'system' }, () => {
+test('the systemd unit restricts its processes, and accepts no notifications from services', {
+  tags: 'system',
+}, () => {
   const unit = resolve(PACKAGING, '../examples/service-managers/muster.service')
   // `--threshold=70` allows an exposure score of up to 7.0. A unit without restrictions scores 9.8.
   execFileSync(programPath('systemd-analyze'), ['security', '--offline=true', '--threshold=70', unit])
   expect(readFileSync(unit, 'utf8')).toMatch(/^NotifyAccess=main$/m)
 })
 
-test("no other user can change the installer while it runs, whatever the laptop's modes are", {
+test("no other user can change the installer while it runs, whatever file modes it had on the user's machine", {
   tags: 'system',
 }, () => {
   const programs = temporaryDirectory()

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync, readlinkSync } from 'node:fs'
 import { expect, test } from 'vitest'
 
-test('each worker of Vitest has a network of its own', { tags: 'root' }, () => {
+test('each Vitest worker has its own network namespace', { tags: 'root' }, () => {
   expect(readlinkSync('/proc/self/ns/net')).not.toBe(readlinkSync(`/proc/${process.ppid}/ns/net`))
 })
 

@@ -11,7 +11,7 @@ import { ColumnTable, Roll } from './column-table.ts'
 const SEED = 9041
 const STATES: readonly MemberState[] = ['alive', 'suspect', 'dead', 'left']
 
-test('a column table does what a plain table does, draw by draw', () => {
+test('a ColumnTable behaves exactly like a PlainTable, including every random choice', () => {
   const roll = new Roll()
   // As if other members' tables had registered the names in a different order.
   for (let number = 60; number > 0; number--) roll.enter(`m${number}`)
@@ -33,7 +33,7 @@ test('a column table does what a plain table does, draw by draw', () => {
   expect(columns).toEqual(plain)
 })
 
-test('a member that returns has nothing of what a view has forgotten about it', () => {
+test('a member that is added again after being reaped keeps none of its old state', () => {
   const table = new ColumnTable(new Roll(), seededRandom(SEED))
   const member = table.add(announced('m1'), 0)
   member.incarnation = 7

@@ -3,7 +3,7 @@ import type { Timing } from '../../src/gossip/memberlist/index.ts'
 import { SimulatedCluster } from './simulated-cluster.ts'
 
 test.each([false, true])(
-  'a cluster that starts formed agrees from the first moment on (Serf: %s)',
+  'a cluster that starts already formed agrees from the very beginning (Serf: %s)',
   serf => {
     const cluster = new SimulatedCluster({ members: 60, seed: 7, serf, formed: true })
     expect(cluster.discord()).toBeUndefined()
@@ -29,7 +29,7 @@ test('a slow member suspects members whose responses it has not read yet, and co
   expect(cluster.runUntil(cluster.converged, 60_000), cluster.discord()).toBeDefined()
 })
 
-test('a one-way cut loses packets in that direction only', () => {
+test('a one-way network partition drops packets in only one direction', () => {
   const { network, clock } = new SimulatedCluster({ members: 2, seed: 1 })
   const mend = network.sever(['m1'], true)
   const arrived: string[] = []
@@ -56,7 +56,7 @@ test('in an undisturbed cluster nobody is declared dead, and each member sends a
   expect(packetsPerMemberSecond).toBeLessThan(2.8)
 })
 
-test('all members know of a join, a leave and a crash within twice the theoretical time', () => {
+test('all members learn of a join, a leave and a crash within twice the theoretical time', () => {
   // The theoretical times for 60 members, from the formulas in docs/internals/simulation.md.
   const [gossipMs, crashMs] = [864, 10_560]
   const cluster = new SimulatedCluster({ members: 60, seed: 2, formed: true })

@@ -12,7 +12,7 @@ const TEXTS = [
   'and one of more than thirty-one characters',
 ]
 
-test('the calculated length of a message equals the length of its bytes', () => {
+test('the calculated length of a message equals its encoded length', () => {
   for (const uint of UINTS)
     for (const text of TEXTS)
       for (const message of messages(uint, text)) {

@@ -54,7 +54,7 @@ test('a member that restarts without state replaces its old record', () => {
   expect(cluster.runUntil(cluster.converged, MINUTE_MS)).toBeLessThan(20_000)
 })
 
-test('a seed that restarts without state and without a join list knows the cluster after the first ping', () => {
+test("a seed node that restarts without state or a join list learns the cluster's members after the first ping", () => {
   const cluster = joined(10)
   cluster.stop('m1')
   cluster.start('m1')
@@ -63,14 +63,14 @@ test('a seed that restarts without state and without a join list knows the clust
   )
 })
 
-test('news sent directly arrives within one round trip', () => {
+test('an update that is sent directly arrives within one round trip', () => {
   const cluster = joined(30)
   cluster.member('m5').updateMeta(Uint8Array.of(0xff, 0x80, 7), ['m8'])
   cluster.clock.advance(5)
   expect(cluster.member('m8').swim.member('m5')?.meta[2]).toBe(7)
 })
 
-test('a member that was suspended for a minute accuses nobody when it wakes, and all members see it alive again', () => {
+test('a member that was suspended for a minute suspects nobody when it resumes, and all members see it alive again', () => {
   const cluster = joined(10)
   cluster.clock.advance(40_000)
   // A member increments its incarnation when it refutes a suspicion, so unchanged incarnations mean
@@ -96,7 +96,7 @@ const remembersLeave = encodeSerfMessage({
   events: [],
 })
 
-test('a node that hears an outdated leave in a push/pull is corrected by the member that is back', () => {
+test('a node that gets an outdated leave in a push/pull is corrected by the member that has rejoined', () => {
   const cluster = new SimulatedCluster({ members: 10, seed: SEED, serf: true })
   cluster.joinAll()
   expect(cluster.runUntil(cluster.converged, MINUTE_MS), cluster.discord()).toBeDefined()
@@ -105,7 +105,7 @@ test('a node that hears an outdated leave in a push/pull is corrected by the mem
   expect(cluster.runUntil(cluster.converged, MINUTE_MS), cluster.discord()).toBeLessThan(5000)
 })
 
-test('a node that hears an outdated leave before it knows the member is corrected by that member (sim, seed 3)', () => {
+test('a node that gets an outdated leave before it knows the member is corrected by that member (sim, seed 3)', () => {
   const cluster = new SimulatedCluster({ members: 10, seed: SEED, serf: true })
   cluster.joinAll()
   expect(cluster.runUntil(cluster.converged, MINUTE_MS), cluster.discord()).toBeDefined()

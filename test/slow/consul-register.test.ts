@@ -68,7 +68,7 @@ async function apply(tier: Tier, agent: TierAgent, from: string, to: string): Pr
   await tier.ask(agent, 'apply')
 }
 
-test('consul catalog sees a service come and go, and the entry outlives its agent and a loss of data', async () => {
+test("a service appears in and disappears from Consul's catalog, and its entry survives a handover and Consul losing its data", async () => {
   await using tier = await Tier.open()
   const consul = await Consul.start(tier)
   let web = server(tier, consul, 2, { restart: { min: '1h' } })
@@ -110,7 +110,7 @@ test('consul catalog sees a service come and go, and the entry outlives its agen
   await untilCatalog(consul)
 })
 
-test('behind a balancer that reads only Consul, restarts, fewer replicas and a stop lose no request', async () => {
+test('behind a load balancer that reads only Consul, restarts, scaling down and a stop lose no request', async () => {
   await using tier = await Tier.open()
   const consul = await Consul.start(tier)
   const providers = { consul: { address: consul.address } }
@@ -133,7 +133,7 @@ test('behind a balancer that reads only Consul, restarts, fewer replicas and a s
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 })
 
-test('in a cluster without a balancer, a deploy, a lower scale and a changed service after a handover lose no request', async () => {
+test('in a cluster without a load balancer, a rolling restart, scaling down and a change after a handover lose no request', async () => {
   await using tier = await Tier.open()
   const consul = await Consul.start(tier)
   const providers = { consul: { address: consul.address } }
@@ -164,7 +164,7 @@ test('in a cluster without a balancer, a deploy, a lower scale and a changed ser
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 })
 
-test('a server that a balancer sees in the cluster and in Consul can be drained, restart and leave', async () => {
+test('a server that a load balancer finds both in the cluster and in Consul can be drained, restarted and leave', async () => {
   await using tier = await Tier.open()
   const consul = await Consul.start(tier)
   const providers = { consul: { address: consul.address } }
@@ -193,7 +193,7 @@ test('a server that a balancer sees in the cluster and in Consul can be drained,
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 })
 
-test('the entry moves to the next agent of Consul, and is deleted at the first one when that is back', async () => {
+test('the entry moves to the next Consul agent if the first one hangs, and only one entry remains once the first is back', async () => {
   await using tier = await Tier.open()
   const consul = await Consul.start(tier)
   const first = await Consul.start(tier, { host: 101, server: consul })
@@ -209,7 +209,7 @@ test('the entry moves to the next agent of Consul, and is deleted at the first o
   await eventually(nodes, names => names.join() === consul.name)
 })
 
-test('a token without the right is named, a better one needs no restart, and a frozen Consul holds up no stop', async () => {
+test("a token without write access is reported, a new token needs no restart, and a frozen Consul doesn't block a stop", async () => {
   await using tier = await Tier.open()
   const consul = await Consul.start(tier, { hasAcls: true })
   const [weak, good] = [join(tier.directory, 'weak.token'), join(tier.directory, 'good.token')]
@@ -230,7 +230,7 @@ test('a token without the right is named, a better one needs no restart, and a f
   expect(web.process.output).toContain('even though a registry may still list it')
 })
 
-test('each container of a service without a pool is announced at a port that answers', async () => {
+test('each container of a service without a pool is registered with a port that responds', async () => {
   await using engine = await TestEngine.start()
   await using tier = Tier.ofAgents()
   const consul = await Consul.start(tier)
@@ -252,7 +252,7 @@ test('each container of a service without a pool is announced at a port that ans
   await untilCatalog(consul)
 })
 
-test('the entry of a dead host fails its check', async () => {
+test('the entry of a dead host fails its Consul health check', async () => {
   await using tier = await Tier.open()
   const consul = await Consul.start(tier)
   server(tier, consul, 2)
@@ -268,7 +268,7 @@ async function untilAnswering(tier: Tier, ...names: string[]): Promise<void> {
   )
 }
 
-test('a drained service stays out of Consul when its agent starts again while no balancer answers', async () => {
+test('a drained service stays out of Consul when its agent restarts while no load balancer responds', async () => {
   await using tier = await Tier.open()
   const consul = await Consul.start(tier)
   const balancer = tier.balancer()

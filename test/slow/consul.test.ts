@@ -40,7 +40,7 @@ registryConformance('consul', async tier => {
   }
 })
 
-test('checks, maintenance, weights and a lost node decide about the servers', async () => {
+test("Consul's checks, maintenance mode, weights and lost nodes determine each server's state and weight", async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const consul = await Consul.start(tier)
@@ -73,7 +73,7 @@ test('checks, maintenance, weights and a lost node decide about the servers', as
   await until('ready', 'lost')
 })
 
-test('a server that loses its tag goes, also if it is the last one', async () => {
+test('a server that loses a required tag is removed, even if it is the last one', async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const consul = await Consul.start(tier)
@@ -86,7 +86,7 @@ test('a server that loses its tag goes, also if it is the last one', async () =>
   expect(provider.alerts?.()).toMatchObject([{ why: expect.stringContaining('from.consul.tags') }])
 })
 
-test('checks that have not run since a restart of Consul do not drain the whole pool', async () => {
+test("checks that haven't run since Consul restarted don't drain the whole pool", async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const consul = await Consul.start(tier)
@@ -104,7 +104,7 @@ test('checks that have not run since a restart of Consul do not drain the whole 
   await untilListed(provider, [`${consul.ip}:3001 draining`, `${consul.ip}:3002 draining`])
 })
 
-test('servers that lose their data behind a running agent, and have no leader, are followed again', async () => {
+test('the provider recovers after the Consul servers behind its agent lose their leader and their data', async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const server = await Consul.start(tier)
@@ -124,7 +124,7 @@ test('servers that lose their data behind a running agent, and have no leader, a
   await untilListed(provider, [`${client.ip}:3001 ready`, `${client.ip}:3002 ready`])
 })
 
-test('odd entries are named, and the others are used', async () => {
+test('invalid entries are reported, and the valid ones are used', async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const consul = await Consul.start(tier)
@@ -147,7 +147,7 @@ test('odd entries are named, and the others are used', async () => {
   await untilUnknown(await follow(scope, { env }), /answered 400.*Namespace/i)
 })
 
-test('a wrong token and a token without a right are named, and a new token file counts', async () => {
+test('a wrong token and a token without permission are reported, and a changed token file takes effect', async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const consul = await Consul.start(tier, { hasAcls: true })
@@ -169,7 +169,7 @@ test('a wrong token and a token without a right are named, and a new token file 
   expect(blind.alerts?.()).toMatchObject([{ why: expect.stringContaining('node_prefix ""') }])
 })
 
-test("TLS with a client certificate works from the settings and from Consul's variables", async () => {
+test("TLS with a client certificate can be configured in the settings or with Consul's environment variables", async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const files = await makeCertificate(tier, [tier.ip(100)])

@@ -33,14 +33,14 @@ test('the demo adds replicas, replaces a killed host, removes replicas, and lose
   await until(() => leftovers().length === 0)
 })
 
-test('Ctrl-C ends the demo and all that it has started', async () => {
+test('Ctrl-C stops the demo and everything that it started', async () => {
   const { demo, leftovers } = startDemo()
   await demo.untilOutput('Sending')
   expect(await demo.end('SIGINT')).toBe(130)
   await until(() => leftovers().length === 0) // the demo's guard process exits a moment later
 })
 
-test('in a terminal, the demo keeps running until Ctrl-C, and its suggestions work', async () => {
+test('in a terminal, the demo keeps running until Ctrl-C, and the commands that it suggests work', async () => {
   const { demo, leftovers } = startDemo({ inTerminal: true })
   await eventually(
     () => demo.output,
@@ -63,7 +63,7 @@ test('in a terminal, the demo keeps running until Ctrl-C, and its suggestions wo
   await until(() => leftovers().length === 0)
 })
 
-test('a demo that loses requests fails, and says which ones, when and why', async () => {
+test('a demo that loses requests fails, and says which requests were lost, when and why', async () => {
   const { demo, directory } = startDemo()
   await demo.untilOutput('The traffic rises')
   const [sandbox = ''] = readdirSync(directory)
@@ -77,7 +77,7 @@ test('a demo that loses requests fails, and says which ones, when and why', asyn
   expect(demo.output).toMatch(/^failed: \d+ requests? w\w+ lost/m)
 })
 
-test('the demo fails if a host dies that it has not killed', async () => {
+test("the demo fails if a host dies that the demo didn't kill", async () => {
   const { demo, directory } = startDemo()
   await demo.untilOutput('Sending')
   const [sandbox = ''] = readdirSync(directory)

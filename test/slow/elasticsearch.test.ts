@@ -29,7 +29,7 @@ afterEach(async () => {
 })
 afterAll(() => serverTier[Symbol.asyncDispose]())
 
-test('each of 20,000 lines is stored once, although the agent and Elasticsearch are each killed once', {
+test('each of 20,000 lines is stored exactly once, even though the agent and Elasticsearch are each killed once', {
   timeout: 900_000,
 }, async () => {
   await using tier = await Tier.open()
@@ -56,7 +56,7 @@ test('each of 20,000 lines is stored once, although the agent and Elasticsearch 
   await expectMappingOfTemplate()
 })
 
-test('without the privilege for templates, lines are stored with the template from the manual', async () => {
+test('without the privilege to manage templates, lines are stored using the template from the manual', async () => {
   await using tier = await Tier.open()
   await server.api(
     'PUT',

@@ -35,7 +35,7 @@ async function enableAuth(etcd: Etcd): Promise<void> {
   await etcd.ctl('auth', 'enable')
 }
 
-test('a prefix takes no keys of a longer name, and an odd key is named without its value', async () => {
+test("a prefix doesn't match keys under a longer name, and an invalid key is reported without its value", async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const etcd = await Etcd.start(tier)
@@ -57,7 +57,7 @@ test('a prefix takes no keys of a longer name, and an odd key is named without i
   })
 })
 
-test('a provider logs in when etcd begins to ask for it, and again when its token has ended', async () => {
+test('the provider logs in when etcd starts to require it, and again when its token is no longer valid', async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const etcd = await Etcd.start(tier, { flags: ['--bcrypt-cost=4'] })
@@ -93,7 +93,7 @@ test('a provider logs in when etcd begins to ask for it, and again when its toke
   await untilListed(provider, ready(A, B, C))
 })
 
-test('a missing user, a wrong password and a missing right each get their sentence', async () => {
+test('a missing user, a wrong password and a missing permission each get their own error message', async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const etcd = await Etcd.start(tier, { flags: ['--bcrypt-cost=4'] })
@@ -112,7 +112,7 @@ test('a missing user, a wrong password and a missing right each get their senten
   await untilUnknown(await follow(scope, undefined, { ETCDCTL_DISCOVERY_SRV: 'test' }), /SRV is not/)
 })
 
-test('a provider shows its client certificate, and names one that is missing or has a CN', async () => {
+test('the provider presents its client certificate, and reports a certificate that is missing or has a CN', async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const tls = await makeCertificate(tier, [tier.ip(1)], '/CN=root')
@@ -127,7 +127,7 @@ test('a provider shows its client certificate, and names one that is missing or 
   await untilUnknown(await follow(scope, { address, ...tls }), /certificate without a CN/)
 })
 
-test('a compaction between the list and the watch is no failure', async () => {
+test('a compaction between listing and watching is not treated as a failure', async () => {
   await using tier = await Tier.open()
   const etcd = await Etcd.start(tier)
   const registry = etcdRegistry(
@@ -141,7 +141,7 @@ test('a compaction between the list and the watch is no failure', async () => {
   expect(await lists.next()).toMatchObject({ done: true })
 })
 
-test('a provider leaves a member that hangs, and says when there is no leader', async () => {
+test('the provider switches away from an etcd member that hangs, and reports when etcd has no leader', async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const members = [1, 2, 3]

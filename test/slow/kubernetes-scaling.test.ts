@@ -25,7 +25,7 @@ import { untilAlert } from '../support/registry-conformance.ts'
 const WEB = `${DEPLOYMENTS}/web`
 const AUTOSCALERS = '/apis/autoscaling/v2/namespaces/prod/horizontalpodautoscalers'
 
-test('a deployment follows the traffic, loses no request in a rollout, goes to zero, and wakes', async () => {
+test('a deployment scales with the traffic, loses no request in a rollout, scales to zero, and wakes on a request', async () => {
   await using site = await Site.start({ min: 0, max: 3, concurrency: 2, down_after: '10s' })
   const { tier, cluster } = site
   await using load = loadOn(tier, { url: `${tier.site}work`, ratePerSecond: 4, timeoutMs: 60_000 })
@@ -50,7 +50,7 @@ test('a deployment follows the traffic, loses no request in a rollout, goes to z
   expect(await ask(tier.site)).toMatch(/^web-/)
 })
 
-test('a missing right, an autoscaler and a rollout each hold Muster back, and it says so', async () => {
+test('a missing permission, a HorizontalPodAutoscaler and a rollout each stop Muster from scaling, and an alert says why', async () => {
   const withoutAutoscalers = ROLE.replace(/.*horizontalpodautoscalers.*\n/, '')
   await using site = await Site.start({ min: 3, max: 5, concurrency: 2 }, withoutAutoscalers)
   const { cluster, balancer } = site

@@ -54,7 +54,7 @@ registryConformance(
   { hosts: openHosts },
 )
 
-describe('in one cluster', () => {
+describe('in a shared Kubernetes cluster', () => {
   let tier: Tier
   let cluster: Kubernetes
   const signal = new AbortController().signal
@@ -119,7 +119,7 @@ describe('in one cluster', () => {
       spec: { replicas, selector: { matchLabels: { name } }, template: cluster.podOf({ app, name }) },
     })
 
-  test('a pod that is not ready or terminates is drained, unless it is the last one that serves', async () => {
+  test('a pod that is not ready or is terminating is drained, unless it is the last one that can serve', async () => {
     await using scope = new Scope()
     const provider = await follow(scope, 'life')
     await untilShows(provider, 'namespace prod has no such service')
@@ -138,7 +138,7 @@ describe('in one cluster', () => {
     await untilShows(provider, 'life-a 10.1.0.1:3000 draining; life-b 10.1.0.2:3000 draining')
   })
 
-  test('a pod with two IP families is one server, with the first family of its service', async () => {
+  test('a dual-stack pod is a single server, which uses the first IP family of its service', async () => {
     await using scope = new Scope()
     const spec = { selector: { app: 'dual' }, ipFamilyPolicy: 'RequireDualStack' }
     await addService(cluster, 'dual4', { ...spec, ipFamilies: ['IPv4', 'IPv6'] })
@@ -152,7 +152,7 @@ describe('in one cluster', () => {
     await untilShows(await follow(scope, 'dual6'), 'dual-a [fd01::1]:3000 ready')
   })
 
-  test("a port is chosen by its name or its number in the service, and leads to each pod's own port", async () => {
+  test("a port is chosen by its name or number in the service, and maps to each pod's own port", async () => {
     await using scope = new Scope()
     const http = { name: 'http', port: 80, targetPort: 'main' }
     const others = [
@@ -203,7 +203,7 @@ describe('in one cluster', () => {
     await untilShows(provider, ready(2, 3))
   })
 
-  test('an ExternalName gets a sentence, and a service that is scaled to zero gets none', async () => {
+  test('an ExternalName service is reported as a problem, but a service that is scaled to zero is not', async () => {
     await using scope = new Scope()
     await addService(cluster, 'far', {
       type: 'ExternalName',
@@ -216,7 +216,7 @@ describe('in one cluster', () => {
     await untilShows(await follow(scope, 'asleep'), '')
   })
 
-  test('the deployment is found by the selector, and two of them are never guessed', async () => {
+  test("the deployment is found through the service's selector, and Muster doesn't guess if two deployments match", async () => {
     await using scope = new Scope()
     await addService(cluster, 'shop')
     const observe = async (deployment?: string) =>
@@ -237,7 +237,7 @@ describe('in one cluster', () => {
     }
   })
 
-  test('several kubeconfigs are joined, with paths relative to each, and a client certificate', async () => {
+  test('several kubeconfig files are merged, paths are relative to each file, and a client certificate works', async () => {
     await using scope = new Scope()
     const { ca_file, cert_file, key_file } = cluster.files
     mkdirSync(join(tier.directory, 'deeper'))
@@ -265,7 +265,7 @@ describe('in one cluster', () => {
     await untilShows(await follow(scope, 'web', access), /certificate for a different name/)
   })
 
-  test('a dead address is passed over, and a wrong token or a missing right is named', async () => {
+  test('a dead address is skipped, and a wrong token or a missing permission is reported', async () => {
     await using scope = new Scope()
     const address = [`${tier.ip(3)}:6443`, cluster.url]
     const token_file = write('token', 'wrong-secret')
@@ -280,7 +280,7 @@ describe('in one cluster', () => {
     )
   })
 
-  test('a balancer in a pod needs no setting, and takes the new token when the old one is revoked', async () => {
+  test('a load balancer in a pod needs no settings, and picks up the new token when the old one is revoked', async () => {
     const accounts = '/api/v1/namespaces/prod/serviceaccounts'
     const newToken = async () => {
       await cluster.ask('POST', accounts, { metadata: { name: 'muster' } })

@@ -78,7 +78,7 @@ for (const provider of ['nomad', 'consul'] as const)
     expect(sentencesIn(await balancer.status()).join()).not.toContain('service web')
   })
 
-test('consul: a rise and fall of traffic raises and lowers the count in Nomad', {
+test("consul: rising and falling traffic raises and lowers the group's count in Nomad", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -97,7 +97,7 @@ test('consul: a rise and fall of traffic raises and lowers the count in Nomad', 
   expect(balancer.process.output).not.toContain('active deployment')
 })
 
-test('the servers of a node that Nomad has lost stay in traffic while they answer', async () => {
+test('the servers of a node that Nomad has lost stay in rotation as long as they respond', async () => {
   await using tier = await Tier.open()
   const config = 'server {\n heartbeat_grace = "5s"\n min_heartbeat_ttl = "2s"\n}'
   const server = await Nomad.start(tier, { isOnlyServer: true, config })
@@ -114,7 +114,7 @@ test('the servers of a node that Nomad has lost stay in traffic while they answe
   expect(await askMany(tier.site)).toEqual(['v1'])
 })
 
-test("the group is found at count 0, and Nomad's deployments, limits and autoscaler are respected", async () => {
+test("a group with count 0 is found, and Nomad's deployments, limits and autoscaler are respected", async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const nomad = await Nomad.start(tier)
@@ -146,7 +146,7 @@ test("the group is found at count 0, and Nomad's deployments, limits and autosca
   await expect(workload.observe(NEVER)).rejects.toThrow('is stopped')
 })
 
-test('tags choose among the jobs of a service, and only a clear job is scaled', async () => {
+test('tags select among the jobs of a service, and a job is scaled only if the choice is unambiguous', async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const nomad = await Nomad.start(tier)
@@ -167,7 +167,7 @@ test('tags choose among the jobs of a service, and only a clear job is scaled', 
   await untilUnknown(await follow(scope, { env }), /No path to region/)
 })
 
-test('a wrong token, and a token without a right, are named with the right that is needed', async () => {
+test('a wrong token or a token without permission is reported, together with the permission that is needed', async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const nomad = await Nomad.start(tier, { hasAcls: true })
@@ -186,7 +186,7 @@ test('a wrong token, and a token without a right, are named with the right that 
   await untilListed(reader, [])
 })
 
-test('TLS with a client certificate works, a dead address is skipped, and a lack of a leader is named', async () => {
+test('TLS with a client certificate works, a dead address is skipped, and a missing leader is reported', async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const files = await makeCertificate(tier, [tier.ip(110)])

@@ -34,7 +34,7 @@ async function write(index: string, records: readonly LogRecord[]) {
 
 const ALL_IS_WELL = { rejected: undefined, warnings: [] }
 
-test('a page that is sent twice is stored once, and each line is in the index of its own day', async () => {
+test('a batch that is sent twice is stored once, and each line goes into the index for its own day', async () => {
   const page = numberedRecords(2).map(record => ({ ...record, atMs: record.atMs + record.offset }))
   expect(await write('days-%Y.%m.%d', page)).toEqual(ALL_IS_WELL)
   expect(await write('days-%Y.%m.%d', page)).toEqual(ALL_IS_WELL)
@@ -45,7 +45,7 @@ test('a page that is sent twice is stored once, and each line is in the index of
   ])
 })
 
-test('with the template, a request is found by its id and its network, and odd texts are stored', async () => {
+test("with the template, a request can be found by its ID and its client's network, and unusual text is stored", async () => {
   const texts = ['', '\0\0\x1b[31m', '\ud800', '{"host":1}\n\tat a', 'x'.repeat(65_536)]
   const odd = numberedRecords(texts.length).map(record => ({
     ...record,
@@ -66,13 +66,13 @@ test.each([
   ['the same priority', 'b', '_index_template/own-b', { template: OWN }],
   ['a higher priority', 'c', '_index_template/own-c', { template: OWN, priority: 5 }],
   ['the older form', 'e', '_template/own-e', OWN],
-])("the operator's template with %s stays active", async (_, name, path, body) => {
+])("an operator's own template with %s stays in effect", async (_, name, path, body) => {
   await server.api('PUT', path, { index_patterns: [`${name}-*`], ...body })
   expect(await write(`${name}-%Y`, numberedRecords(1))).toEqual(ALL_IS_WELL)
   expect(await server.api('GET', `${name}-2026/_mapping`)).toMatchObject({ [`${name}-2026`]: OWN })
 })
 
-test('a data stream takes the lines', async () => {
+test('lines can be written to a data stream', async () => {
   await server.api('PUT', '_index_template/streams', {
     index_patterns: ['logs-*-*'],
     data_stream: {},
@@ -84,7 +84,7 @@ test('a data stream takes the lines', async () => {
   expect(hits.map(hit => hit._index)).toEqual(Array(3).fill('.ds-logs-muster-default-000001'))
 })
 
-test('an index that is read-only or closed says 200, but the lines are kept until it takes them', async () => {
+test('if an index is read-only or closed, the write fails despite status 200, and the lines are stored once it accepts them', async () => {
   await server.api('PUT', 'blocked', { settings: { 'index.blocks.read_only_allow_delete': true } })
   await expect(write('blocked', numberedRecords(3))).rejects.toThrow(
     /index blocked returned 429: "cluster_block/,
@@ -99,7 +99,7 @@ test('an index that is read-only or closed says 200, but the lines are kept unti
   expect(await server.count('blocked')).toBe(3)
 })
 
-test('the lines are kept while a pipeline of the index is missing', async () => {
+test("the write fails, so that the lines are kept, while the index's pipeline is missing", async () => {
   await server.api('PUT', 'piped', { settings: { 'index.default_pipeline': 'none' } })
   await expect(write('piped', numberedRecords(1))).rejects.toThrow(/pipeline with id \[none\]/)
 })
@@ -114,7 +114,7 @@ test.each([
     { settings: { 'index.mapping.total_fields.limit': 2 }, mappings: { properties: timeAndText } },
   ],
 ])(
-  'a line whose fields do not fit the index %s is stored with its time and text',
+  'a line whose fields don\'t fit the "%s" index is stored with only its time and text',
   async (index, body) => {
     await server.api('PUT', index, body)
     const outcome = await write(index, numberedRecords(1))
@@ -128,7 +128,7 @@ test.each([
   },
 )
 
-test('a line whose text does not fit is counted, and the lines around it are stored', async () => {
+test("a line whose text can't be indexed is counted as rejected, and the lines around it are stored", async () => {
   await server.api('PUT', 'terms', { mappings: { properties: { message: { type: 'keyword' } } } })
   const page = numberedRecords(3).map(record =>
     record.offset === 1 ? { ...record, text: 'x'.repeat(40_000) } : record,

@@ -44,7 +44,7 @@ function setReadOnly(isReadOnly: boolean) {
   })
 }
 
-test('with a buffer that is too small, the gap is reported with the size of the missing lines', async () => {
+test('if the buffer is too small, the gap is reported with the size of the missing lines', async () => {
   await using tier = await Tier.open()
   const writer = new LineWriter(tier, 'a-long-name-'.repeat(8), 10_000)
   const agent = tier.muster('n1', 1, {
@@ -73,7 +73,7 @@ test('with a buffer that is too small, the gap is reported with the size of the 
   expect(lines.length).toBe(found.size)
 })
 
-test('behind HAProxy with TLS and a prefix, a wrong authority and a wrong password are named, and no line is lost', async () => {
+test('behind HAProxy with TLS and a path prefix, a wrong CA and a wrong password are reported, and no line is lost', async () => {
   await using tier = await Tier.open()
   const files = await makeCertificate(tier, [tier.ip(9)])
   const stranger = await makeCertificate(tier, [tier.ip(9)], '/O=stranger')
@@ -121,7 +121,7 @@ listen logs
   expect(await server.count(INDICES, { match: { message: 'sesame' } })).toBe(0)
 })
 
-test('each of 60,000 lines from three hosts is stored once, although agents and OpenSearch are killed three times', {
+test('each of 60,000 lines from three hosts is stored exactly once, even though agents and OpenSearch are killed three times', {
   timeout: 1_800_000,
 }, async () => {
   await using tier = await Tier.open()

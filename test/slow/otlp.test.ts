@@ -53,7 +53,7 @@ function receiverIn(tier: Tier) {
   }
 }
 
-test('no line is missing after a wrong token, and after a kill of the receiver and of the agent', async () => {
+test('no line is lost after a wrong token, or after the receiver or the agent is killed', async () => {
   await using tier = await Tier.open()
   const receiver = receiverIn(tier)
   const writer = new LineWriter(tier, 'n1', 50)

@@ -45,7 +45,7 @@ def app(environ, start_response):
 }
 
 test.concurrent.for(['Node', 'gunicorn'] as const)(
-  'with the defaults, %s runs each of 20,000 POSTs once, in bursts, after pauses and during deploys',
+  'with the defaults, %s executes each of 20,000 POSTs exactly once, in bursts, after pauses and during deploys',
   async (name, { expect }) => {
     expect(await sendBursts(name, {}, 20_000)).toEqual({ failed: 0, doubled: 0, executed: 20_000 })
   },

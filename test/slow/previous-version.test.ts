@@ -47,7 +47,7 @@ async function remainderOf(tier: Tier, [lb, ...backends]: readonly TierAgent[]):
   }
 }
 
-test('an old agent is replaced by a new one under load, and back, and everything that it knew and ran stays', async () => {
+test('upgrading and downgrading an agent under load keeps its state, its services and HAProxy, and loses no request', async () => {
   await using tier = await Tier.open()
   let lb = balancerOf(tier, OLD, '30s')
   const backends = [backendOf(tier, OLD, 2), backendOf(tier, NEW, 3), backendOf(tier, OLD, 4)]
@@ -95,7 +95,7 @@ test('an old agent is replaced by a new one under load, and back, and everything
   })
 })
 
-test('services stop and start again without loss while their balancer has the other version', async () => {
+test('services stop and start again without losing a request while their load balancer runs the other version', async () => {
   await using tier = await Tier.open()
   for (const [balancer, backend] of [
     [OLD, NEW],

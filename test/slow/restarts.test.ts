@@ -78,7 +78,7 @@ function edit(agent: TierAgent, version: string): void {
 
 const pidOf = async (agent: TierAgent) => (await agent.status()).services[0]?.pid
 
-test.concurrent('if all hosts apply a change at once, they take turns and lose nothing', async () => {
+test.concurrent('if all hosts apply a change at once, they take turns and lose no request', async () => {
   await using tier = await Tier.open()
   const site = await standUp(tier, 2)
   site.release(`sleep ${START_S}; ${RUN}`)
@@ -100,7 +100,7 @@ test.concurrent('a host that an operator has drained gets the new version, and s
   await expectNothingLost(site)
 })
 
-test.concurrent('two agents that get SIGTERM at the same moment and start again lose nothing', async () => {
+test.concurrent('two agents that get SIGTERM at the same moment and then start again lose no request', async () => {
   await using tier = await Tier.open()
   const site = await standUp(tier, 2)
   site.release(`sleep ${START_S}; ${RUN}`)
@@ -118,7 +118,7 @@ test.concurrent('two agents that get SIGTERM at the same moment and start again 
   await expectNothingLost(site)
 })
 
-test.concurrent('one server alone loses nothing with port: auto, by apply and by restart', async () => {
+test.concurrent('with port: auto, a single server loses no request during an apply or a restart', async () => {
   await using tier = await Tier.open()
   const site = await standUp(tier, 1, { port: 'auto' })
   const [web] = site.webs as [TierAgent]
@@ -129,7 +129,7 @@ test.concurrent('one server alone loses nothing with port: auto, by apply and by
   await expectNothingLost(site)
 })
 
-test.concurrent('if the only server has a fixed port and its new version does not start, the command says that the pool is empty', async () => {
+test.concurrent('if the only server has a fixed port and its new version fails to start, the command says that the pool is empty', async () => {
   await using tier = await Tier.open()
   const site = await standUp(tier, 1)
   const [web] = site.webs as [TierAgent]
@@ -142,7 +142,7 @@ test.concurrent('if the only server has a fixed port and its new version does no
   expect(await tier.ask(web, 'restart', 'web')).toContain('in rotation in pool web')
 })
 
-test.concurrent('a new version that never gets ready reaches only the first host, and the error says why', async () => {
+test.concurrent('a new version that never becomes ready reaches only the first host, and the error says why', async () => {
   await using tier = await Tier.open()
   const site = await standUp(tier, 3, { ready: { http: '/', timeout: '5s' } })
   const before = await Promise.all(site.webs.map(pidOf))
@@ -157,7 +157,7 @@ test.concurrent('a new version that never gets ready reaches only the first host
   await expectNothingLost(site)
 })
 
-test.concurrent('a server that was kept out after many crashes gets requests right after a restart', async () => {
+test.concurrent('a server that was ejected after many crashes gets requests immediately after a restart', async () => {
   await using tier = await Tier.open()
   const site = await standUp(tier, 2, { restart: { max: '100ms' } })
   const [web] = site.webs as [TierAgent]
@@ -179,7 +179,7 @@ test.concurrent('a server that was kept out after many crashes gets requests rig
   await site.load.stop()
 })
 
-test.concurrent('a version that needs a minute to start is awaited if ready.timeout allows it', async () => {
+test.concurrent('a restart waits for a version that needs a minute to start if ready.timeout allows it', async () => {
   await using tier = await Tier.open()
   const site = await standUp(tier, 2, { ready: { http: '/', timeout: '90s' } })
   site.release(`sleep 60; ${RUN}`)

@@ -42,7 +42,7 @@ async function killServers(site: Site): Promise<void> {
   for (const server of site.tier.servers) await site.signalApps(server, 'KILL')
 }
 
-test('a time without an agent is not known, and its old counters raise no alert', async () => {
+test('the status is unknown for the time in which an agent was down, and the counters from that time raise no alert', async () => {
   await using site = await Site.open()
   const [lb1, lb2] = balancersOf(site)
   await pause(5)
@@ -59,7 +59,7 @@ test('a time without an agent is not known, and its old counters raise no alert'
   expect(textOf(await site.historyOn(lb2, duringMs))).toMatch(/^unknown: /)
 })
 
-test('a pool that only has its backup server is an outage, and no balancer calls itself cut off', async () => {
+test('a pool that is left with only its backup server is an outage, and no load balancer claims to be cut off', async () => {
   await using site = await Site.open()
   await killServers(site)
   const said = await saidIn(site, 30)
@@ -70,7 +70,7 @@ test('a pool that only has its backup server is an outage, and no balancer calls
   expect(site.messages().at(-1)?.status).toBe('outage')
 })
 
-test('a balancer whose link is down does not blame the servers', async () => {
+test("a load balancer whose link is down doesn't blame the servers", async () => {
   await using site = await Site.open()
   const [lb1, lb2] = balancersOf(site)
   await site.tier.machines.network.cutLink(lb1.host)
@@ -81,7 +81,7 @@ test('a balancer whose link is down does not blame the servers', async () => {
   expect(await untilSaid(site, lb2, /lb-1/)).not.toContain('its server')
 })
 
-test('a drained host that is switched off raises no alarm, and stays in its pool', async () => {
+test('a drained host that is switched off raises no alert, and stays in its pool', async () => {
   await using site = await Site.open()
   const [lb1] = balancersOf(site)
   await site.tier.askOn(lb1, 'drain', 'web-3', '--reason', 'moving racks')

@@ -116,7 +116,7 @@ describe.each(STORES)('$registry', ({ registry, start, fields }) => {
     }
   }
 
-  test("the store's client sees a service come, come back after a loss of data, go, and expire with its host", async () => {
+  test('an entry appears in the store, returns after the store loses its data, is removed on stop, and expires if its host dies', async () => {
     await using tier = await Tier.open()
     const store = await start(tier)
     const [stopped] = [agent(tier, store, 2), agent(tier, store, 3)]
@@ -135,7 +135,7 @@ describe.each(STORES)('$registry', ({ registry, start, fields }) => {
     await untilNames(store)
   })
 
-  test('two hosts with one name each keep their entry', async () => {
+  test('two hosts with the same name each keep their own entry', async () => {
     await using tier = await Tier.open()
     const store = await start(tier)
     const twin = (host: number) => agent(tier, store, host, { node: { name: 'twin' } })
@@ -149,7 +149,7 @@ describe.each(STORES)('$registry', ({ registry, start, fields }) => {
     expect(await store.names()).toEqual([`twin:${tier.ip(3)}:3000`])
   })
 
-  test('behind a balancer that reads only the store, a restart, a new agent and a stop lose no request', async () => {
+  test('behind a load balancer that reads only the store, a restart, a handover and a stop lose no request', async () => {
     await using tier = await Tier.open()
     const store = await start(tier)
     const providers = { [registry]: { address: store.server.address } }
@@ -183,7 +183,7 @@ describe.each(STORES)('$registry', ({ registry, start, fields }) => {
     expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
   })
 
-  test('the next agent takes entries over without a gap, and touches none of another node', async () => {
+  test("the next agent takes over the entries without a gap, and doesn't touch those of another node", async () => {
     await using tier = await Tier.open()
     await using scope = new Scope()
     const store = await start(tier)
@@ -203,7 +203,7 @@ describe.each(STORES)('$registry', ({ registry, start, fields }) => {
     expect(await store.names()).toEqual(['a%2Fb:1:1', 'a%2Fb:2', 'a%2Fb:9'])
   })
 
-  test('a registrar logs in, and one without a user says what it needs', async () => {
+  test('a registrar logs in to a protected store, and names the missing setting if it has no user', async () => {
     await using tier = await Tier.open()
     await using scope = new Scope()
     const store = await start(tier)

@@ -24,7 +24,7 @@ const { signal } = new AbortController()
 let swarm: Swarm
 let tier: Tier
 
-describe('with an open port', () => {
+describe("with Docker's API on a port without TLS", () => {
   beforeAll(async () => {
     tier = await Tier.open(await openSwarmHosts())
     swarm = new Swarm(tier)
@@ -36,14 +36,14 @@ describe('with an open port', () => {
   })
   afterAll(() => tier[Symbol.asyncDispose]())
 
-  test('only the service with exactly this name counts', async () => {
+  test('a service is matched only by its exact name, not by a prefix of its name or ID', async () => {
     await swarm.createService('web-admin', '--replicas=0')
     const id = await swarm.docker('service inspect --format={{.ID}} web-admin')
     for (const name of ['web', id.slice(0, 2)])
       expect(await problemOf(name)).toContain(`Swarm has no service named ${name};`)
   })
 
-  test("of several ports, the pool's counts; a task that is out of reach is named, with what helps", async () => {
+  test("the pool's port is chosen among several published ports, and an unreachable task is reported with a remedy", async () => {
     const ports = ['9090,published=19090', '3000,published=13000,protocol=udp', '3000,published=13001']
     const publish = ports.map(port => `--publish=mode=host,target=${port}`)
     await swarm.createService('ports', '--mode=global', ...publish)
@@ -65,7 +65,7 @@ describe('with an open port', () => {
     await untilListed(await follow('ports', { port: 80 }), [wrongPort, wrongPort])
   })
 
-  test('a service without replicas has no servers and no warning; one that cannot start says why', async () => {
+  test("a service without replicas has no servers and no warning, but a service that can't start reports why", async () => {
     await swarm.createService('web', '--replicas=3', HOST_PORT)
     await swarm.createService('stuck', '--constraint=node.labels.gpu==yes')
     const provider = await follow('web')
@@ -77,7 +77,7 @@ describe('with an open port', () => {
     await until(() => JSON.stringify(stuck.alerts?.()).includes('no suitable node'))
   })
 
-  test('all pools share one request without old tasks, and a removed service disturbs no other', async () => {
+  test("all pools share one request that skips old tasks, and removing a service doesn't disturb the others", async () => {
     const names = ['a', 'b', 'c']
     for (const name of names) await swarm.createService(name, HOST_PORT)
     const urls: string[] = []
@@ -101,7 +101,7 @@ describe('with an open port', () => {
     expect(changes).toBe(0)
   })
 
-  test('a dead address and a worker are passed over; alone, each is named', async () => {
+  test('a dead address and a worker node are skipped, and each is reported if it is the only address', async () => {
     await swarm.createService('web', HOST_PORT)
     const address = [`${tier.ip(1)}:2375`, swarm.addressOf(WORKER), swarm.addressOf(MANAGER)]
     await untilListed(await follow('web', { settings: { swarm: { address } } }), [/ready/])
@@ -120,7 +120,7 @@ describe('with an open port', () => {
     await untilListed(await follow('web', { settings: {}, dockerSocket }), [/ready/])
   })
 
-  test('a new number changes nothing else: no digit, no running task, and no password of the registry', async () => {
+  test('scaling changes only the replica count, and preserves large numbers, running tasks and the registry password', async () => {
     const passwords: string[] = []
     const registry = await serve(({ headers: { authorization } }, response) => {
       if (authorization !== undefined) passwords.push(atob(authorization.slice('Basic '.length)))
@@ -176,7 +176,7 @@ describe('with an open port', () => {
     expect(passwords).toContain('u:secret')
   })
 
-  test("somebody else's change between the read and the update is kept", async () => {
+  test("a change that someone else makes between Muster's read and its update is kept", async () => {
     await swarm.createService('web', '--replicas=0')
     let posts = 0
     const settings = await behindRelay(async ({ method }) => {
@@ -188,7 +188,7 @@ describe('with an open port', () => {
     expect(await swarm.docker(`service inspect ${format} web`)).toBe('b,1')
   })
 
-  test('an update, a paused update, another autoscaler, a global service and a missing right are named', async () => {
+  test('an update, a paused update, another autoscaler, a global service and a missing permission are each reported', async () => {
     await swarm.createService(
       'web',
       '--replicas=2',
@@ -230,7 +230,7 @@ describe('with an open port', () => {
     await expect(registryOf('each').workload.observe(signal)).rejects.toThrow(/service each is global/)
   })
 
-  test('the task of a node that is down stays as lost, until another has taken its place', async () => {
+  test('the task of a node that is down stays listed as lost until another task replaces it', async () => {
     await swarm.createService('web', '--replicas=2', '--replicas-max-per-node=1', HOST_PORT)
     await swarm.createService('moves', '--replicas=2', HOST_PORT)
     const [provider, moves] = [await follow('web'), await follow('moves')]
@@ -244,7 +244,7 @@ describe('with an open port', () => {
   })
 })
 
-test("TLS with a client certificate works by Docker's variables, and by settings", async () => {
+test("TLS with a client certificate can be configured with Docker's environment variables or in the settings", async () => {
   await using opened = await Tier.open(await openSwarmHosts())
   swarm = new Swarm(opened)
   tier = opened
@@ -278,7 +278,7 @@ test("TLS with a client certificate works by Docker's variables, and by settings
   await untilListed(await follow('web', { settings: {}, env }), [/ready/])
 })
 
-test('a second manager gives the same list, and the loss of the leader is an error, not an empty list', async () => {
+test('a second manager returns the same list, and losing the leader is an error rather than an empty list', async () => {
   await using opened = await Tier.open(await openSwarmHosts())
   swarm = new Swarm(opened)
   tier = opened

@@ -25,7 +25,7 @@ const AS_DOCUMENTED = ['--publish=mode=host,target=3000', `--network=${OVERLAY}`
 
 registryConformance('Swarm', tier => openRig(new Swarm(tier), tier), { hosts: openSwarmHosts })
 
-test('rolling updates in both orders lose no request', async () => {
+test('rolling updates with start-first and with stop-first lose no request', async () => {
   await using tier = await Tier.open(await openSwarmHosts())
   const swarm = new Swarm(tier)
   await swarm.start()
@@ -49,7 +49,7 @@ test('rolling updates in both orders lose no request', async () => {
   expect(sentencesIn(status).filter(alert => alert.includes('Swarm'))).toEqual([])
 })
 
-test('a rise and fall of traffic raises and lowers the replicas, and no request is lost', async () => {
+test('rising and falling traffic raises and lowers the number of replicas, and no request is lost', async () => {
   await using tier = await Tier.open(await openSwarmHosts())
   const swarm = new Swarm(tier)
   tier.webapp = join(import.meta.dirname, '../fixtures/scaling/waiting-app.mjs')
@@ -77,7 +77,7 @@ test('a rise and fall of traffic raises and lowers the replicas, and no request 
   expect(await readyIn(balancer)).toEqual([])
 })
 
-test('labels on a service are named, and its host name reaches no other site', async () => {
+test("labels that are set on a Swarm service raise an alert, and requests for its domain don't reach another site", async () => {
   await using tier = await Tier.open(await openSwarmHosts())
   const swarm = new Swarm(tier)
   await swarm.start()

@@ -44,7 +44,7 @@ async function untilAnswering(tier: Tier, ...names: string[]): Promise<void> {
   )
 }
 
-test('Traefik serves from a cluster without a balancer, and restarts and stops lose no request', async () => {
+test('Traefik serves a cluster that has no Muster load balancer, and restarts and stops lose no request', async () => {
   await using tier = await Tier.open()
   let edge = startEdge(tier)
   await startTraefik(tier, edge)
@@ -82,7 +82,7 @@ test('Traefik serves from a cluster without a balancer, and restarts and stops l
   expect(fixed.process.output).not.toContain('Traefik may still be using it')
 })
 
-test('a stop waits for a Traefik that is late, and a dead host leaves its document', async () => {
+test("a stop waits until a slow Traefik has fetched the change, and a dead host is removed from Traefik's configuration", async () => {
   await using tier = await Tier.open()
   const edge = startEdge(tier)
   await startTraefik(tier, edge)

@@ -16,7 +16,7 @@ const SCALE = { min: 2, max: 30, down_after: '15s' }
  */
 const STEADY_SECONDS = 35
 
-test('Node with a tenth of a core for each replica follows its traffic', async () => {
+test('a Node.js application with a tenth of a CPU core per replica scales with its traffic', async () => {
   using limits = new CpuLimits()
   await using tier = await Tier.open()
   const command = [...limits.each(0.1), ...NODE]
@@ -34,7 +34,7 @@ test('Node with a tenth of a core for each replica follows its traffic', async (
   expect({ lost, unknown }).toEqual({ lost: 0, unknown: 0 })
 })
 
-test('doctor names concurrency when requests wait inside gunicorn', async () => {
+test('doctor suggests setting concurrency when requests wait inside gunicorn', async () => {
   await using tier = await Tier.open()
   const site = await Site.start(tier, 'no concurrency', [GUNICORN], { ...SCALE, min: 1 })
   // wrk's clients wait for each response, so requests don't pile up, and gunicorn's listen queue is the

@@ -47,7 +47,7 @@ registryConformance('zookeeper', async tier => {
   }
 })
 
-test('a node in a chroot is followed before it exists, through many changes, and after it was deleted', async () => {
+test('the provider follows a node in a chroot before it exists, through many changes, and after it is deleted and recreated', async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const zookeeper = await ZooKeeper.start(tier)
@@ -86,7 +86,7 @@ test('a node in a chroot is followed before it exists, through many changes, and
   )
 })
 
-test('a provider logs in, and names the node for which it lacks the right', async () => {
+test('the provider logs in, and names the node that it lacks permission to read', async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const zookeeper = await ZooKeeper.start(tier)
@@ -110,7 +110,7 @@ test('a provider logs in, and names the node for which it lacks the right', asyn
   await untilListed(provider, ready(A, B))
 })
 
-test('a provider speaks TLS with a client certificate, and names what is missing for it', async () => {
+test('the provider uses TLS with a client certificate, and says which TLS setting is missing', async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const tls = await makeCertificate(tier, [tier.ip(1)])
@@ -130,7 +130,7 @@ test('a provider speaks TLS with a client certificate, and names what is missing
   )
 })
 
-test('a provider says when there is no leader, and leaves a member that hangs', async () => {
+test('the provider reports when ZooKeeper has no leader, and switches away from a member that hangs', async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const members = [1, 2, 3]

@@ -226,7 +226,7 @@ test.for([
   ["a jump of another host's clock", 'web-2', 'dropped', 1],
   ['a jump of its clock, and no report', 'web-1', 'agent', 1],
 ] as const)(
-  'a host lacks a log line, and writes two hours later, with %s',
+  'a missing log line is excused only if its host reported a drop after its own clock jumped two hours: %s',
   ([, host, dataset, count]) => {
     const { violations } = judge({
       ...GOOD,
@@ -240,7 +240,7 @@ test.for([
   },
 )
 
-test('the judge refuses a soak in which each later deploy fails, even if a fault has hit each one', () => {
+test('the judge refuses a soak in which every later deploy fails, even if each one was hit by a fault', () => {
   const later = [2, 3, 4, 5, 6, 7, 8].flatMap((number): Act[] => {
     const span = { startMs: number * 120_000, endMs: number * 120_000 + 30_000 }
     return [
@@ -319,7 +319,7 @@ test.for([
   ['ok', 'blog', 95_000, 0],
   ['outage', 'shop', 95_000, 0],
 ] as const)(
-  'after the last good response of shop at 64 s, %s for %s at %i ms is %i violations',
+  "after shop's last good response at 64 s, the status %s for %s at %i ms counts as %i violations",
   ([status, application, atMs, count]) => {
     const requests = [REQUEST, { ...REQUEST, startMs: 80_000, endMs: 85_000, result: 'ETIMEDOUT' }]
     const { violations } = judge({
@@ -336,7 +336,7 @@ test.for([
   [504, 64_500, 1],
   [200, 64_001, 1],
 ] as const)(
-  'a 503 at a clock step, beside a %i at %i ms, makes %i lost requests',
+  'a 503 during a clock jump, next to a %i response at %i ms, counts as %i lost requests',
   ([result, endMs, lost]) => {
     const { violations } = judge({
       ...GOOD,

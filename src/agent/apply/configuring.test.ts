@@ -84,7 +84,7 @@ class Site {
   }
 }
 
-test('the event log has the changes of services even if HAProxy does not change', async () => {
+test('the event log records changes to services even if HAProxy does not change', async () => {
   const site = await new Site().start()
   await site.configuring.apply({ dryRun: false })
   site.services = ['web: restarted']
@@ -92,13 +92,13 @@ test('the event log has the changes of services even if HAProxy does not change'
   expect(site.outcomes).toEqual(['no changes were needed', 'applied to services: web: restarted'])
 })
 
-test('an outdated plan causes no alert about the configuration', async () => {
+test('a stale plan does not raise a configuration alert', async () => {
   const { configuring } = await new Site().start()
   await expect(configuring.apply({ dryRun: false, plan: '123' })).rejects.toThrow(PlanStaleError)
   expect(configuring.alerts()).toEqual([])
 })
 
-test('the alert about a wrong configuration ends when the files have the previous one again', async () => {
+test('the alert about an invalid configuration clears once the files match the running configuration again', async () => {
   const site = await new Site().start()
   const typo = () => {
     throw new Error('typo')
@@ -111,7 +111,7 @@ test('the alert about a wrong configuration ends when the files have the previou
   expect(site.configuring.alerts()).toEqual([])
 })
 
-test('a plan that began before the files became wrong does not end the alert about them', async () => {
+test('a plan that started before the files became invalid does not clear the alert about them', async () => {
   const site = await new Site().start()
   let endPlan = () => {}
   site.preview = new Promise(resolve => {
@@ -146,7 +146,7 @@ test('after an automatic rollback, the plan and the receipt list the settings th
   expect((await site.configuring.plan()).settings).toEqual([])
 })
 
-test('new routes of containers apply neither edited files nor a change that was rolled back', async () => {
+test('a change to container routes does not apply edited files, or a change that was rolled back', async () => {
   const site = await new Site().start()
   const { configuring } = site
   site.written = siteWith('20s')

@@ -13,7 +13,7 @@ test('a reload changes only the tags that differ in the configuration, and keeps
   })
 })
 
-test('the role tag changes only when the balancer itself is added or removed', () => {
+test('the role tag changes only when the load balancer itself is added or removed', () => {
   expect(withCurrentRole({ rack: 'b' }, { role: 'balancer', rack: 'a' })).toEqual({
     role: 'balancer',
     rack: 'b',

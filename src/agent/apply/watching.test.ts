@@ -11,7 +11,7 @@ import { until } from '../../../test/harness/wait.ts'
 /** A clock whose timers all fire after 5 ms, so that the files are polled 200 times a second. */
 const quick: Clock = { ...systemClock, after: (_delayMs, fn) => systemClock.after(5, fn) }
 
-test('after a change of the configuration, the agent watches the new template instead of the old one', async () => {
+test('when the configuration names a new template, the agent watches that template instead of the old one', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'wa-'))
   const [yaml, first, second] = ['m.yaml', 'first.hbs', 'second.hbs'].map(name =>
     join(directory, name),
@@ -55,7 +55,7 @@ test('after a change of the configuration, the agent watches the new template in
   await rm(directory, { recursive: true })
 })
 
-test('the agent applies changed files only while `balancer.watch` is active', async () => {
+test('the agent applies changed files only while `balancer.watch` is enabled', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'wa-'))
   const yaml = join(directory, 'm.yaml')
   await writeFile(yaml, '1')

@@ -57,7 +57,7 @@ const FREE_SLOTS = 'We generated two equal cookies for two different servers'
 
 const PAGES = ['docs/guides/load-balancing.md', 'docs/reference/load-balancer.md']
 
-test.each(PAGES)('the examples of %s are valid configurations', async path => {
+test.each(PAGES)('the examples in %s are valid configurations', async path => {
   const page = readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8')
   const examples = [...page.matchAll(/```yaml\n(balancer:.*?)```/gs)].map(([, yaml = '']) => yaml)
   expect(examples.length).toBeGreaterThanOrEqual(3)

@@ -179,7 +179,7 @@ const WITH_ANY_TEMPLATE = [
   'data',
 ]
 
-test('each setting that a template ignores is reported or refused, and none with a copy of the built-in template', {
+test('every setting that a custom template ignores is reported or refused, and a copy of the built-in template ignores none', {
   tags: 'system',
 }, async () => {
   const silent: string[] = []
@@ -274,12 +274,12 @@ test.each<[string, object | null, string, string[]]>([
     'timeout queue 5s',
     [],
   ],
-])('the report of unused settings is right for %s', async (_, web, lines, expected) => {
+])('unused settings are reported correctly for %s', async (_, web, lines, expected) => {
   const unused = await unusedIn({ watch: true, pools: { web, api: {} } }, fixedWith(lines))
   expect(unused).toEqual(expected.map(key => `balancer.pools.web.${key}`))
 })
 
-test("HAProxy's file has the check's host, the cookie and the timeouts of muster.yaml", async () => {
+test("HAProxy's configuration contains the health check's host, the cookie and the timeouts that were configured", async () => {
   const web = {
     check: { http: '/up', host: 'a.org', interval: '100ms' },
     sticky: { cookie: 'MINE' },

@@ -13,7 +13,7 @@ import { haproxyProcessOf } from './haproxy-process.ts'
 
 const deps = { clock: systemClock, random: systemRandom, log: silentLog }
 
-test('an agent with another state directory adopts the running HAProxy instead of starting a second one', async () => {
+test('an agent with a different state directory adopts the running HAProxy instead of starting a second one', async () => {
   const dir = await mkdtemp(join(tmpdir(), 'mah-'))
   const config: BalancerConfig = {
     configPath: join(dir, 'one', 'haproxy.cfg'),

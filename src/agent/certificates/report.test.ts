@@ -3,7 +3,7 @@ import { systemClock } from '../../base/tools/index.ts'
 import { toSentence } from '../../operator/diagnostics/index.ts'
 import { certificateAlerts } from './report.ts'
 
-test('a single balancer says that it will lose certificates that are only in memory', () => {
+test('a single load balancer warns that a reboot will lose certificates that are only stored in memory', () => {
   const alerts = certificateAlerts({
     clock: systemClock,
     serf: { local: () => ({ name: 'lb' }), members: () => [] } as never,

@@ -47,7 +47,7 @@ async function hostWithNewKey() {
   }
 }
 
-test('a balancer is let in until its turn comes, however long the other hosts take for a new key', async () => {
+test('the firewall keeps allowing a load balancer that waits for the new key, however long the other hosts take', async () => {
   const host = await hostWithNewKey()
   await host.runAgent(100, () => [WEB])
   expect(host.letIn()).toContain(LB.ip)
@@ -55,7 +55,7 @@ test('a balancer is let in until its turn comes, however long the other hosts ta
   expect(host.letIn()).toEqual([WEB.ip, LB.ip])
 })
 
-test("a thief's place ends although a handover follows the new key at once", async () => {
+test('the firewall blocks a host that has only the old key, even if a handover immediately follows the key change', async () => {
   const host = await hostWithNewKey()
   await host.runAgent(10, () => [LB])
   expect(host.letIn()).toContain(THIEF.ip)

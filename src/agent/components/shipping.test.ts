@@ -7,6 +7,9 @@ test.each([
   ['a container', 2_000, undefined, true, 7_500],
   ['a container that has outlived ten seconds', 20_000, undefined, true, 5_000],
   ['a container with a long stop_timeout', 2_000, 600_000, true, 30_000],
-])('%s sends its last lines within its time', (_, elapsedMs, stopMsMax, isContainer, ms) => {
-  expect(lastLinesMs(elapsedMs, stopMsMax, isContainer)).toBe(ms)
-})
+])(
+  '%s ships its last log lines within the time that it has to stop',
+  (_, elapsedMs, stopMsMax, isContainer, ms) => {
+    expect(lastLinesMs(elapsedMs, stopMsMax, isContainer)).toBe(ms)
+  },
+)

@@ -16,7 +16,7 @@ function folderWith(files: Record<string, string>): string {
   return directory
 }
 
-test('a process has the version and the commit of its folder, unless they are newer than the process', async () => {
+test("a process's version and commit are read from its directory, unless those files are newer than the process", async () => {
   const directory = folderWith({
     'package.json': '{ "version": "1.4.2" }',
     '.git/HEAD': 'ref: refs/heads/main',
@@ -26,7 +26,7 @@ test('a process has the version and the commit of its folder, unless they are ne
   expect(await findVersion(directory, 0)).toBeUndefined()
 })
 
-test('a service cannot make root show another file as its version', async () => {
+test("a service cannot trick the agent into showing another file's contents as its version", async () => {
   const directory = folderWith({
     secret: COMMIT,
     VERSION: 'root:x:0',

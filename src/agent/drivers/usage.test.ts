@@ -17,13 +17,13 @@ function cgroupWith(limits: Record<string, string>): string {
   return folder
 }
 
-test('a container with limits is measured against them', () => {
+test("a container's usage is measured against its limits", () => {
   const cgroup = cgroupWith({ 'cpu.max': '50000 100000', 'memory.max': '1000' })
   expect(readCpu(cgroup)).toEqual({ usedMs: 7, cores: 0.5 })
   expect(readMemory([cgroup])).toEqual({ usedBytes: 600, totalBytes: 1000 })
 })
 
-test('a container without limits shows its host', () => {
+test("a container without limits reports the host's cores and memory", () => {
   const cgroup = cgroupWith({ 'cpu.max': 'max 100000', 'memory.max': 'max' })
   expect(readCpu(cgroup).cores).toBe(cpus().length)
   expect(readMemory([cgroup]).totalBytes).toBe(totalmem())

@@ -71,7 +71,7 @@ function foundWith(state: ServerStatus['state'], weight = 1): Pick<BalancerStatu
   }
 }
 
-test('the event log has every change of a member, with its previous state and the node that saw it', async () => {
+test('the event log records every change to a member, with its previous state and the node that saw it', async () => {
   const writer = await started()
   const { serf, tell } = clusterOf(memberOf('lb', 'alive'))
   writer.followMembers(serf, scope)
@@ -133,7 +133,7 @@ test('the event log shows whether an agent was stopped, handed over, was killed 
   ])
 })
 
-test('the event log has each new state of an instance, and one record for an adopted service', async () => {
+test('the event log records each state change of an instance, and records an adopted service once', async () => {
   const writer = await started()
   let tell: (status: ServiceStatus) => void = () => undefined
   const web = { key: 'web', name: 'web', state: 'ready', pid: 12, adopted: true } as ServiceStatus
@@ -160,7 +160,7 @@ test('the event log has each new state of an instance, and one record for an ado
   ])
 })
 
-test('the event log knows the pools at any time, and a new agent records changes that it has missed', async () => {
+test("the event log shows a pool's servers at any past time, and a new agent records the changes that it missed", async () => {
   const first = new Scope()
   const before = await started(first)
   before.recordMissedChanges(foundWith('ready'))
@@ -210,7 +210,7 @@ test('the event log knows the pools at any time, and a new agent records changes
   expect(new Set(receipts).size, 'all agents of a container have one pid').toBe(3)
 })
 
-test('a server that is still drained after a restart of the agent causes no new record', async () => {
+test('a server that is still drained after the agent restarts is not recorded again', async () => {
   const writer = await started()
   writer.recordMissedChanges(foundWith('drain', 3))
   expect(await recordsOf(writer)).toHaveLength(1)
@@ -220,7 +220,7 @@ test('a server that is still drained after a restart of the agent causes no new 
   expect(await recordsOf(writer)).toHaveLength(2)
 })
 
-test('the API returns records of the event log with times in ISO 8601', async () => {
+test('the API returns event log records with ISO 8601 timestamps', async () => {
   const { eventLog } = await started()
   eventLog.append({ kind: 'guard', guard: 'minimum', what: 'refused', pool: 'web' })
   const at = new Date(clock.wallMs()).toISOString()
@@ -237,7 +237,7 @@ test('the API returns records of the event log with times in ISO 8601', async ()
   })
 })
 
-test('`muster history` finds a server by all of its names', async () => {
+test('`muster history` finds a server by any of its names or addresses', async () => {
   const writer = await started()
   writer.recordMissedChanges(foundWith('ready', 1))
   expect(await recordsOf(writer)).toHaveLength(1)

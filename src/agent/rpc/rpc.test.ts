@@ -5,7 +5,7 @@ import type { Serf } from '../../gossip/serf/index.ts'
 import { VirtualClock } from '../../../test/support/index.ts'
 import { rpcBackend } from './rpc.ts'
 
-test('the event log has each RPC command that changes something, with its outcome but without secrets', async () => {
+test('the event log records each RPC command that changes something, with its outcome but without secrets', async () => {
   const records: CommandEntry[] = []
   const responses = { error: '1/2 nodes reported failure' }
   const serf = {

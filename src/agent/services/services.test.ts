@@ -170,7 +170,7 @@ test('when the agent stops, a drain in progress continues, and the replacement i
   expect(lines()).toEqual(['w1 a starts', 'w1 a ends'])
 })
 
-test('a stopping agent logs after a second what it waits for, and how to stop it now', async () => {
+test('after one second, a stopping agent logs what it is waiting for and how to stop it immediately', async () => {
   const { host: services } = await host(service('w1', 'a'))
   left = 1
   const stopped = services.stopAll({ drain: true, forceStop: NEVER, drainMsMax: 20_000 })
@@ -180,7 +180,7 @@ test('a stopping agent logs after a second what it waits for, and how to stop it
   await stopped
 })
 
-test('a new instance that a balancer has ejected has failed', async () => {
+test('a rollout fails if a load balancer ejects the new instance', async () => {
   const { host: services } = await host(service('w1', 'a'))
   services.restart('w1')
   await vi.waitFor(async () => expect((await services.rollout('w1')).state).toBe('done'), LONG_TIMEOUT)
@@ -211,7 +211,7 @@ function broken(name: string): ServiceSpec {
   return service(name, 'broken', { command: ['sh', '-c', 'exit 1'], ready: { tcp: 1 } })
 }
 
-test('old services keep running with an alert if a replacement fails, until the next configuration', async () => {
+test('if a replacement fails, the remaining old services keep running, with an alert, until a working configuration arrives', async () => {
   const { host: services, supervisor: supervised } = await host(service('w1', 'a'), service('w2', 'a'))
   const other = supervised.services().find(({ name }) => name === 'w2')?.pid
   services.change([broken('w1'), broken('w2')], {})
@@ -244,7 +244,7 @@ test('old services keep running with an alert if a replacement fails, until the 
   expect(services.alerts()).toEqual([])
 })
 
-test('a change continues when a replacement is ready after its second start', async () => {
+test('a change continues if a replacement only becomes ready on its second start', async () => {
   const { host: services, supervisor: supervised } = await host(service('w1', 'a'), service('w2', 'a'))
   const at = { ip: '127.0.201.1', ready: { tcp: 3001 } }
   const listens = `net.createServer().listen(3001, '127.0.201.1'); setTimeout(process.exit, 60_000)`
@@ -259,7 +259,7 @@ test('a change continues when a replacement is ready after its second start', as
   await vi.waitFor(() => expect(supervised.services()).toMatchObject(both), LONG_TIMEOUT)
 })
 
-test('an outdated service of an earlier agent is not replaced while a new service is not ready', async () => {
+test('an outdated service adopted from the previous agent is not replaced while a new service is not ready', async () => {
   const first = await host(service('w1', 'a'), service('w2', 'a'))
   await first.supervisor.detach()
   const { host: services, supervisor: supervised } = await host(broken('w1'), service('w2', 'b'))
@@ -293,7 +293,7 @@ test('a new drain time also applies to the running process, which is not restart
   expect([stateOf(supervised, 'w1'), lines()]).toEqual(['stopping', ['w1 a starts']])
 })
 
-test('a forced stop drains no service', async () => {
+test('a forced stop does not drain services', async () => {
   const { host: services, supervisor: supervised } = await host(
     service('w1', 'a', { stop: { drain: '10m' } }),
   )
@@ -302,7 +302,7 @@ test('a forced stop drains no service', async () => {
   expect(stateOf(supervised, 'w1')).toBe('stopped')
 })
 
-test('a database stops only after the application has drained, and the address has moved (O30)', async () => {
+test('a database stops only after the application has drained and the virtual IP has moved (O30)', async () => {
   const database = service('db', 'a', { pool: undefined, stop: { first: true } })
   const { host: services } = await host(service('w1', 'a'), database)
   left = 1

@@ -11,7 +11,7 @@ function compose(services: string, more = '') {
   return { 'compose.yaml': `services: { ${services} }\nvolumes: { files: {} }\n${more}` }
 }
 
-test('the override, variables in .env, secrets and files of settings all count', async () => {
+test('the override file, variables in .env, secrets and mounted configuration files are all taken into account', async () => {
   const { text, open, secrets } = await offerFor(
     {
       '.env': 'TAG=1.22\nDB_PASSWORD=my-own\nURL=postgres://shop:${DB_PASSWORD}@shop-db/shop',
@@ -42,7 +42,7 @@ secrets: { key: { file: key.txt } }`,
   expect(text).toMatchSnapshot()
 })
 
-test('each published secret gets a new value, or a question', async () => {
+test('each secret that is committed to the repository gets a new value, or the user is asked about it', async () => {
   const { text, secrets } = await offerFor(
     compose(`web: { ${WEB}, environment: { ADMIN_PASSWORD: "\${PW:-published}", JWT_SECRET: published, URL: "mysql://a:published@db/a" } },
       db: { image: mariadb, environment: { MARIADB_PASSWORD: published } },
@@ -52,14 +52,14 @@ test('each published secret gets a new value, or a question', async () => {
   expect(text).toMatchSnapshot()
 })
 
-test('a password that only the database gets is not changed unasked, because the code must have it', async () => {
+test('a password that only the database is given is not changed without asking, because the code must contain it', async () => {
   const { open } = await offerFor(
     compose(`web: { ${WEB} }, db: { image: mysql, environment: [MYSQL_ROOT_PASSWORD=in-the-code] }`),
   )
   expect(open).toMatch(/MYSQL_ROOT_PASSWORD of db is in the repository.*Assumed: No/)
 })
 
-test('a Compose file is the default if the framework is unknown, and the code is a choice', async () => {
+test('if the framework is unknown, the Compose file is deployed by default, but the user can choose the code', async () => {
   const files = { ...CODE, ...compose(`web: { ${WEB} }`) }
   expect(await offerFor(files)).toMatchObject({
     open: expect.stringContaining('should Muster deploy?'),
@@ -74,7 +74,7 @@ test.each([
   'a: { build: ., volumes: [".:/app"] }',
   'a: { build: . }, b: { image: dpage/pgadmin4 }',
   'a: { image: "postgres:17" }',
-])('a Compose file with %s does not hide the code', async services => {
+])('a Compose file with %s is ignored, and the code is deployed instead', async services => {
   const { web, text } = await offerFor({ ...CODE, ...compose(services) })
   expect(web).toMatchObject({ command: 'npm start' })
   expect(text).toMatch(/Not used: compose.yaml|compose.yaml is not used/)
@@ -83,7 +83,7 @@ test.each([
 test.for([
   ['compose.yaml', { command: 'npm start' }],
   ['compose.prod.yaml', { image: 'shop' }],
-] as const)('next to a known framework, %s leads to %j by default (P33)', async ([name, web]) => {
+] as const)('with a known framework and %s, the default service is %j (P33)', async ([name, web]) => {
   const manifest = { ...CODE['package.json'], dependencies: { express: '*' } }
   const files = {
     ...CODE,
@@ -104,7 +104,7 @@ test('a bundled Traefik is left out, and the service behind it gets the domain',
   })
 })
 
-test('a migration that must end first becomes a pre_deploy', async () => {
+test('a migration service that must complete first becomes a `pre_deploy` command', async () => {
   const { services } = await offerFor(
     compose(
       `web: { ${WEB}, depends_on: { up: { condition: service_completed_successfully } } }, up: { image: shop, command: migrate }`,
@@ -113,7 +113,7 @@ test('a migration that must end first becomes a pre_deploy', async () => {
   expect(services).toEqual({ web: expect.objectContaining({ pre_deploy: ['migrate'] }) })
 })
 
-test('an env_file that has only its example gets its variables from there', async () => {
+test('if an `env_file` is missing, its environment variables are taken from its example file', async () => {
   const { web } = await offerFor({
     ...compose(`web: { ${WEB}, env_file: .env }`),
     '.env.example': 'SECRET_KEY=x\nTITLE=Shop',
@@ -121,7 +121,7 @@ test('an env_file that has only its example gets its variables from there', asyn
   expect(web?.['env']).toEqual({ SECRET_KEY: '${SHOP_SECRET_KEY}', TITLE: 'Shop' })
 })
 
-test('only the port with the domain is public', async () => {
+test('only the port that serves the domain is published', async () => {
   const files = compose('web: { image: forge, ports: ["222:22", "3000:3000", "53:53/udp"] }')
   const { web, text } = await offerFor(files)
   expect([web?.['port'], web?.['ports'], web?.['public_ports']]).toEqual([3000, undefined, undefined])
@@ -139,11 +139,11 @@ test.each([
   ['volumes: ["/run/docker.sock:/run/docker.sock"]', 'OPEN: web does not get /run/docker.sock'],
   ['env_file: /etc/os-release', 'OPEN: web gets no environment variables from /etc/os-release'],
   ['environment: [TOKEN]', 'TOKEN is not set for web'],
-])('with %s, the file says: %s', async (key, words) => {
+])('with %s, the generated muster.yaml says: %s', async (key, words) => {
   expect((await offerFor(compose(`web: { image: x, ports: [80], ${key} }`))).text).toContain(words)
 })
 
-test("the user's own password gets into no command and no text of the file", async () => {
+test("the user's password does not appear in a command or anywhere else in the generated muster.yaml", async () => {
   const files = {
     '.env': 'DB_PASSWORD=my-own',
     ...compose(
@@ -153,7 +153,7 @@ test("the user's own password gets into no command and no text of the file", asy
   expect((await offerFor(files, undefined, { isTracked: () => false })).text).not.toContain('my-own')
 })
 
-test('two services that share a published key get the same new one', async () => {
+test('two services that share a key from the repository get the same new key', async () => {
   const files = compose(
     `web: { ${WEB}, environment: [JWT_SECRET=same-key] }, auth: { image: a, environment: [AUTH_JWT_SECRET=same-key] }`,
   )
@@ -188,7 +188,7 @@ test.each([
 })
 
 test.each(['\r', '\u0085', '\u2028'])(
-  'S59: a key behind %j, which ends a comment only for Compose, has no effect',
+  'S59: a key after %j, which only Compose treats as the end of a comment, has no effect',
   async lineBreak => {
     const { services } = await offerFor({
       ...compose(`web: { ${WEB} }`, `# comment${lineBreak}include: [sub/compose.yaml]`),
@@ -223,7 +223,7 @@ services:
   })
 })
 
-test("a Compose file can't read the credentials in git's own directory", async () => {
+test("a Compose file can't read credentials from the .git directory", async () => {
   const files = { ...compose(`web: { ${WEB}, env_file: .git/config }`), '.git/config': 'TOKEN=my-own' }
   expect((await offerFor(files, undefined, { isTracked: () => false })).secrets).toEqual({})
 })

@@ -50,13 +50,13 @@ test.each(
       },
     },
   }),
-)('a plain application with %s gets no question', async (_, files) => {
+)('a plain %s application raises no questions', async (_, files) => {
   const { open, text } = await offerFor(files)
   expect(open).toBe('')
   expect(text).toMatchSnapshot()
 })
 
-test('a domain with its subdomains gets both routes, and a question about its DNS', async () => {
+test('a domain with subdomains gets a wildcard route too, and the user is asked for a DNS hook', async () => {
   const { web, open, text } = await offerFor(DJANGO, undefined, {}, { ...SITE, hasSubdomains: true })
   expect(web).toMatchObject({
     domains: ['shop.example.org', '*.shop.example.org'],
@@ -66,20 +66,20 @@ test('a domain with its subdomains gets both routes, and a question about its DN
   expect(text).toContain('dns_hook: ./dns-hook.sh')
 })
 
-test('the words of the code name no data', async () => {
+test('data paths are not guessed from strings in the source code', async () => {
   const { web } = await offerFor({
     'index.php': 'file_put_contents($f, 1);\n$dir = $x["search_media"];\n"sqlite:";\n"Thumbs.db"',
   })
   expect(web?.['data']).toBeUndefined()
 })
 
-test('a monitor with several drivers is asked for its database, and gets none by default', async () => {
+test('with drivers for several databases, the user is asked which one to use, and the default is none', async () => {
   const { open, services } = await offerFor(express('express pg mongodb'))
   expect(open).toMatch(/^Which database.* Assumed: None$/)
   expect(Object.keys(services)).toEqual(['web'])
 })
 
-test('the user names the variables that a library reads, and Muster knows their values', async () => {
+test('when the user lists the environment variables that a library reads, Muster fills in their values', async () => {
   const { open, web } = await offerFor(express('express pg'), {
     'environment variables': 'SHOP_DB_HOST SHOP_DB_PORT JWT_KEY TITLE="My $ shop"',
   })
@@ -93,7 +93,7 @@ test('the user names the variables that a library reads, and Muster knows their 
   })
 })
 
-test('Django gets settings for production over its own, and checks them', async () => {
+test('Django gets production settings on top of its own settings, and the build checks them', async () => {
   const { web, files, services } = await offerFor(
     { ...DJANGO, 'requirements.txt': 'django\npillow\npsycopg' },
     { upload: 'public' },
@@ -103,7 +103,7 @@ test('Django gets settings for production over its own, and checks them', async 
   expect(files['mysite/muster_settings.py']).toMatchSnapshot()
 })
 
-test('each variable of .env.example gets a value for production, or a question', async () => {
+test('each environment variable in .env.example gets a production value, or the user is asked for one', async () => {
   const lines = [
     'DATABASE_URL=postgres://me:me@localhost/shop',
     'REDIS_HOST=localhost\nREDIS_PORT=6379\nREDIS_PASSWORD=',
@@ -115,7 +115,7 @@ test('each variable of .env.example gets a value for production, or a question',
   expect(text).toMatchSnapshot()
 })
 
-test('a secret of a committed .env is replaced, and one of a private .env stays', async () => {
+test('a secret in a committed .env file is replaced, but a secret in an untracked .env file is kept', async () => {
   const files = { ...FLASK, '.env': 'SECRET_KEY=changethis' }
   expect((await offerFor(files)).secrets['SHOP_SECRET_KEY']).toMatch(/^[0-9a-f]{64}$/)
   const own = { isTracked: (path: string) => path !== '.env' }
@@ -124,12 +124,12 @@ test('a secret of a committed .env is replaced, and one of a private .env stays'
   expect(copied.secrets['SHOP_SECRET_KEY']).not.toBe('changethis')
 })
 
-test('no secret has a name that the shell would fill', async () => {
+test('a new secret never gets the name of an environment variable that is already set in the shell', async () => {
   const { text } = await offerFor(FLASK, undefined, { exported: ['SHOP_SECRET_KEY'] })
   expect(text).toContain('SECRET_KEY: ${SHOP_SECRET_KEY_2}')
 })
 
-test('app.json declares variables, a database and jobs, and the rest is named', async () => {
+test('environment variables, a database and scheduled jobs are taken from app.json, and everything else is reported', async () => {
   const app = {
     env: { SIGNATURE: { generator: 'secret' }, OWNER: {}, COLOR: 'blue' },
     addons: ['heroku-postgresql', { plan: 'sendgrid' }],
@@ -157,7 +157,7 @@ test("a database server's directory in .gitignore doesn't tie the application to
   expect([web?.['data'], web?.['hosts']]).toEqual([undefined, undefined])
 })
 
-test('a worker runs on the same host as an application that may have local files', async () => {
+test('a worker runs on the same host as an application that may store local files', async () => {
   const Procfile = 'web: node server.js\nworker: node worker.js'
   expect((await offerFor(express('express', { Procfile }))).services['worker']).toMatchObject({
     hosts: ['a'],
@@ -170,14 +170,14 @@ test.each([
     'DATABASE_URL=sqlite:///./shop.db',
     { data: true, env: { DATABASE_URL: 'sqlite:///${DATA_DIR}/shop.db' } },
   ],
-])('%s needs no question', async (line, web) => {
+])('the data location in %s is detected without asking', async (line, web) => {
   expect(await offerFor(express('express sqlite3', { '.env.example': line }))).toMatchObject({
     open: '',
     web,
   })
 })
 
-test('a server with only a script prod does not vanish beside a site', async () => {
+test('a server that only has a `prod` script is still detected next to a static site', async () => {
   const { services, open } = await offerFor({
     ...vite('admin'),
     'admin/.env.example': 'VITE_API_URL=http://localhost:4000/api',
@@ -190,7 +190,7 @@ test('a server with only a script prod does not vanish beside a site', async () 
   })
 })
 
-test('the pages that a server embeds are built before it', async () => {
+test('a frontend that the server embeds is built before the server', async () => {
   const { web, text } = await offerFor({ ...GO, ...vite('ui') })
   expect(web?.['build']).toBe(
     '(cd ui && npm install --include=dev && npm run build) && go build -o bin/server .',
@@ -225,11 +225,14 @@ test.each([
     { 'requirements.txt': '', Procfile: 'bot: python bot.py' },
     /services:\n {2}bot:\n {4}build: python3/,
   ],
-])('the Procfile of %j gets what it needs', async (files, pattern) => {
-  expect((await offerFor(files)).text).toMatch(pattern)
-})
+])(
+  'the Procfile in %j gets the build and the environment that its commands need',
+  async (files, pattern) => {
+    expect((await offerFor(files)).text).toMatch(pattern)
+  },
+)
 
-test('an unknown framework gets a file from the answers, or one with open points', async () => {
+test("for an unknown framework, muster.yaml is generated from the user's answers, or contains OPEN comments", async () => {
   const files = { 'hugo.toml': '' }
   const { web, text } = await offerFor(files, { builds: 'hugo', packages: 'hugo' })
   expect(web).toMatchObject({ build: 'hugo', static: 'public' })
@@ -241,19 +244,22 @@ test.each([
   ['4000', { port: 4000 }],
   ['LISTEN', { command: 'env LISTEN=$PORT npm start' }],
   ['none', { scale: 1 }],
-])('a server that does not read PORT takes the answer %s', async (answer, web) => {
-  expect(
-    await offerFor(express('express', { 'server.js': '' }), { 'which port': answer }),
-  ).toMatchObject({ web })
-})
+])(
+  'if a server does not read PORT, the user can answer the question about its port with %s',
+  async (answer, web) => {
+    expect(
+      await offerFor(express('express', { 'server.js': '' }), { 'which port': answer }),
+    ).toMatchObject({ web })
+  },
+)
 
-test('socket.io gets one replica, and the file says why', async () => {
+test('a socket.io application gets one replica, and a comment in muster.yaml says why', async () => {
   expect((await offerFor(express('express socket.io pg'))).text).toMatch(
     /# .*socket\.io.*\n {4}scale: 1\n/,
   )
 })
 
-test('a lock file that does not fit package.json is not enforced', async () => {
+test('a lock file that does not match package.json is not enforced', async () => {
   const buildFor = async (dependencies: object) =>
     (
       await offerFor(
@@ -264,14 +270,14 @@ test('a lock file that does not fit package.json is not enforced', async () => {
   expect(await buildFor({})).toBe('npm install --include=dev')
 })
 
-test("a locked library that needs a newer Node beats the laptop's", async () => {
+test("if a library in the lock file needs a newer Node than the user's machine has, the newer version is used", async () => {
   const lock = { packages: { 'node_modules/express': { engines: { node: '>=22.12.0' } } } }
   expect((await offerFor(express('express', { 'package-lock.json': lock }))).text).toContain(
     'node: "22"',
   )
 })
 
-test("Prisma's schema declares PostgreSQL, so nothing is asked", async () => {
+test('no question is asked if the Prisma schema declares PostgreSQL', async () => {
   const offer = await offerFor({
     'package.json': manifest('next prisma', { build: 'next build' }),
     'prisma/schema.prisma': 'datasource db {\nprovider = "postgresql"\nurl = env("DATABASE_URL")\n}',
@@ -306,7 +312,7 @@ test.each([
 test.each([
   ['sqlite', ['web']],
   ['mysql', ['web', 'db']],
-])('Laravel with %s keeps its storage', async (driver, names) => {
+])('Laravel with %s keeps its storage directory in a volume', async (driver, names) => {
   const { services, web, secrets } = await offerFor({
     'composer.json': { require: { 'laravel/framework': '^12' } },
     '.env.example': `APP_KEY=\nDB_CONNECTION=${driver}`,
@@ -345,7 +351,7 @@ const springWith = (libraries: string, url: string) => ({
   'src/main/resources/application.yml': `spring: { datasource.url: "${url}", jpa.hibernate.ddl-auto: create-drop }\njwt: { secret: abc }`,
 })
 
-test('Spring Boot does not empty a database in a file at each start', async () => {
+test('Spring Boot does not drop a file-based database on every start', async () => {
   const { web } = await offerFor(springWith('h2', 'jdbc:h2:file:./shop'))
   expect(web).toMatchObject({
     data: true,
@@ -361,7 +367,7 @@ test.for([
   ['H2', springWith('h2', 'jdbc:h2:mem:a')],
   ["Spring's default", springWith('h2', '')],
 ] as const)(
-  'an in-memory database stays in memory, and the file says so: %s (P28)',
+  'an in-memory database stays in memory, and muster.yaml warns about it: %s (P28)',
   async ([, files]) => {
     const { web, text } = await offerFor(files)
     expect(text).toContain("won't survive a restart")
@@ -370,7 +376,7 @@ test.for([
   },
 )
 
-test('PostgreSQL is offered in place of an in-memory database, if its driver is there (P28)', async () => {
+test('PostgreSQL is offered instead of an in-memory database if the application has its driver (P28)', async () => {
   const { web } = await offerFor(springWith('h2 postgresql', 'jdbc:h2:mem:a'), {
     'in memory': 'postgres',
   })
@@ -380,7 +386,7 @@ test('PostgreSQL is offered in place of an in-memory database, if its driver is 
   })
 })
 
-test('Rails with its Dockerfile gets its worker', async () => {
+test('a Rails application with a Dockerfile also gets its worker', async () => {
   const { services } = await offerFor({
     Gemfile: 'gem "rails"',
     'bin/jobs': '',
@@ -392,7 +398,7 @@ test('Rails with its Dockerfile gets its worker', async () => {
   })
 })
 
-test('a volume of a Dockerfile does not hide a database outside of it', async () => {
+test("the user is asked about a database file that is outside the Dockerfile's VOLUME", async () => {
   const files = { ...DJANGO, Dockerfile: 'WORKDIR /app\nVOLUME /app/logs' }
   expect((await offerFor(files)).open).toContain('db.sqlite3 is in the same directory as the code')
 })
@@ -400,17 +406,23 @@ test('a volume of a Dockerfile does not hide a database outside of it', async ()
 test.each([
   ['ENTRYPOINT ["./boot.sh"]', 'entrypoint'],
   ['ENTRYPOINT ["tini", "--"]\nCMD ["serve"]', 'command'],
-])('with %j, the worker of a Procfile is the %s', async (lines, key) => {
-  const { services } = await offerFor({ Dockerfile: `FROM x\n${lines}`, Procfile: 'worker: rq worker' })
-  expect(services['worker']).toMatchObject({ [key]: 'rq worker' })
-})
+])(
+  "with %j in the Dockerfile, a Procfile's worker command is set as the container's %s",
+  async (lines, key) => {
+    const { services } = await offerFor({
+      Dockerfile: `FROM x\n${lines}`,
+      Procfile: 'worker: rq worker',
+    })
+    expect(services['worker']).toMatchObject({ [key]: 'rq worker' })
+  },
+)
 
 test.each([
   'JWT_SECRET_ACCESS=published',
   'PUBLISH_TOKEN=published',
   'SHOP_PIN=published',
   'STORE=Host=a;Password=published',
-])('%s does not go live', async line => {
+])('the committed secret %s is not used in production', async line => {
   for (const file of ['.env.example', '.env.local']) {
     const { text, secrets } = await offerFor(express('express', { [file]: line }))
     expect(Object.keys(secrets)).toHaveLength(1)
@@ -418,7 +430,7 @@ test.each([
   }
 })
 
-test("the servers in the user's own .env are not replaced by empty ones", async () => {
+test("external database servers in the user's .env file are not replaced by new, empty databases", async () => {
   const files = express('express pg redis', {
     '.env': 'DB_TYPE=postgres\nDB_HOST=db.provider.org\nREDIS_URL=rediss://a:b@cache.provider.org',
   })
@@ -427,29 +439,29 @@ test("the servers in the user's own .env are not replaced by empty ones", async 
   expect(open).toMatch(/Which database[^]*Redis/)
 })
 
-test('an example with DB_PATH=:memory: gets a file in the volume', async () => {
+test('DB_PATH=:memory: in .env.example becomes a file in the volume', async () => {
   const { text } = await offerFor(express('express sqlite3', { '.env.example': 'DB_PATH=:memory:' }))
   expect(text).toContain('DB_PATH: ${DATA_DIR}')
 })
 
-test('the name of a folder gets no variable of the shell unnoticed', async () => {
+test('the user is warned if a directory name would expand an environment variable from their shell', async () => {
   const { open } = await offerFor({ 'requirements.txt': 'flask', '${TOKEN:-}/app.py': FLASK['app.py'] })
   expect(open).toContain('would read TOKEN from your shell')
 })
 
-test('a Dockerfile that is passed over still declares variables', async () => {
+test('environment variables are read from a Dockerfile even if it is not used for the build', async () => {
   const Dockerfile = 'FROM php\nENV NOTES_PATH=/data LANG=C\nRUN docker-php-ext-install \\\n gd'
   const { web } = await offerFor({ 'index.php': '', 'docker/Dockerfile': Dockerfile })
   expect([web?.['data'], web?.['env']]).toEqual([true, { NOTES_PATH: '${DATA_DIR}' }])
 })
 
-test("Flask's manage.py makes no Django", async () => {
+test('a Flask application with a manage.py is not mistaken for Django', async () => {
   expect((await offerFor({ ...FLASK, 'manage.py': 'import flask' })).web?.['command']).toContain(
     'app:app',
   )
 })
 
-test("the README's words raise no question (P36)", async () => {
+test('text in the README does not raise questions (P36)', async () => {
   const readme = 'Set `LC_ALL` as an environment variable. Needs Node 24. Uploads are stored on disk.'
   expect((await offerFor(express('express', { 'README.md': readme }))).open).toBe('')
 })
@@ -460,22 +472,22 @@ test("the entry point that Express's generator writes is known to read PORT", as
   expect(open).toBe('')
 })
 
-test('requirements with hashes are installed by a command of their own', async () => {
+test('requirements with hashes are installed by a separate pip command', async () => {
   const { web } = await offerFor({ ...FLASK, 'requirements.txt': 'flask==3 --hash=sha256:0' })
   expect(web?.['build']).toMatch(/&& pip install -r requirements.txt$/)
 })
 
-test('a crontab does not vanish', async () => {
+test('a crontab is mentioned in muster.yaml instead of being silently ignored', async () => {
   const { text, open } = await offerFor({ ...FLASK, crontab: '* * * * * a', 'api/cronjobs/a.py': '' })
   expect([open, text.match(/The cron jobs in \S+/g)]).toEqual(['', ['The cron jobs in crontab']])
 })
 
-test('an example that contradicts the driver is a question', async () => {
+test('the user is asked which database to use if .env.example contradicts the installed driver', async () => {
   const { open } = await offerFor(express('express pg', { '.env.example': 'DB_DIALECT=mysql' }))
   expect(open).toMatch(/Which database.* Assumed: A new PostgreSQL/)
 })
 
-test('the ENV of a Dockerfile is unquoted as Docker does it (P30)', async () => {
+test('ENV values in a Dockerfile are unquoted the same way as in Docker (P30)', async () => {
   const Dockerfile = "FROM node\nENV STAGE='live' \\\n  TITLE=My\\ shop\nENV MOTTO two words"
   const { web } = await offerFor(express('express', { Dockerfile }), undefined, { docker: undefined })
   expect(web?.['env']).toMatchObject({ STAGE: 'live', TITLE: 'My shop', MOTTO: 'two words' })
@@ -484,12 +496,15 @@ test('the ENV of a Dockerfile is unquoted as Docker does it (P30)', async () => 
 test.for([
   ['scripts/requirements.txt', 'requests'],
   ['_test/composer.json', '{}'],
-] as const)('a directory is not published only because it has %s (P33)', async ([path, content]) => {
-  const { services } = await offerFor({ ...express(), [path]: content })
-  expect(Object.keys(services)).toEqual(['web'])
-})
+] as const)(
+  'a directory is not deployed as a service just because it contains %s (P33)',
+  async ([path, content]) => {
+    const { services } = await offerFor({ ...express(), [path]: content })
+    expect(Object.keys(services)).toEqual(['web'])
+  },
+)
 
-test('a Go program outside the root and cmd is not built without a question (P33)', async () => {
+test('the user is asked before building a Go program that is not in the root or cmd directory (P33)', async () => {
   const { open } = await offerFor({
     'go.mod': GO['go.mod'],
     'examples/server/main.go': GO['main.go'],
@@ -499,14 +514,14 @@ test('a Go program outside the root and cmd is not built without a question (P33
 })
 
 test.for(['scripts', '_test'])(
-  'a server in %s is not published next to the application (P33)',
+  'a server in the %s directory is not deployed alongside the application (P33)',
   async name => {
     const other = { [`${name}/package.json`]: manifest('express'), [`${name}/server.js`]: '' }
     expect(Object.keys((await offerFor({ ...express(), ...other })).services)).toEqual(['web'])
   },
 )
 
-test('a library for tokens gets no secret by itself, but raises the question about variables (P33)', async () => {
+test('a JWT library does not get a secret automatically, but the user is asked about environment variables (P33)', async () => {
   const { secrets, open } = await offerFor(express('express jsonwebtoken'))
   expect(secrets).toEqual({})
   expect(open).toContain('no .env.example')
@@ -516,12 +531,12 @@ test.for([
   ['COPY bin/shop /shop', false],
   ['COPY ["dist/*.js", "/app/"]', false],
   ['COPY go.* ./\nCOPY --chown=1 . .\nCOPY --from=build /shop /shop', true],
-] as const)('a Dockerfile with %j is the default: %s (P33)', async ([line, isDefault]) => {
+] as const)('whether a Dockerfile with %j is used by default: %s (P33)', async ([line, isDefault]) => {
   const { web } = await offerFor({ ...GO, Dockerfile: `FROM x\nEXPOSE 80\n${line}` })
   expect(typeof web?.['build']).toBe(isDefault ? 'object' : 'string')
 })
 
-test('an ordinary application with a database gets one question before the confirmation (P36)', async () => {
+test('a typical application with a database raises only one question before the confirmation (P36)', async () => {
   const { open } = await offerFor(
     express('express pg jsonwebtoken multer', {
       '.env.example':
@@ -536,7 +551,7 @@ test('an ordinary application with a database gets one question before the confi
   expect(open.split('\n')).toEqual([expect.stringContaining('database tables')])
 })
 
-test("Django's check in an image says that it stopped before the migration (P34)", async () => {
+test("when Django's check fails in a container, the output says that no migration has run (P34)", async () => {
   const { web } = await offerFor({
     ...DJANGO,
     'requirements.txt': 'django\npsycopg',

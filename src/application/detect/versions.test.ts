@@ -37,11 +37,11 @@ test.each<[RuntimeName, Parameters<typeof folderWith>[0], string]>([
   ['go', { 'go.work': 'go 1.23.1', 'api/go.mod': 'go 1.22' }, '>=1.23.1'],
   ['java', { 'pom.xml': '<java.version>1.8</java.version>' }, '8'],
   ['java', { 'pom.xml': '<release>17</release>', '.sdkmanrc': 'java=21.0.2-tem' }, '21'],
-])('a laptop with Node 20 writes for %s and %j: %s', (name, files, written) => {
+])("with Node 20 on the user's machine, the %s version chosen for %j is %s", (name, files, written) => {
   expect(runtimeFor(name, [projectIn(folderWith(files)).in('api')], '20')).toBe(written)
 })
 
-test("the libraries in Composer's lock file ask for a PHP, too", () => {
+test('the libraries in composer.lock also constrain the PHP version', () => {
   const files = {
     'composer.json': { require: { php: '^7.4|~8.1' } },
     'composer.lock': { packages: [{}, { require: { php: '>=8.4' } }] },

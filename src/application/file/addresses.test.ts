@@ -42,7 +42,7 @@ test("a service gets its database's address and port, and neither is a secret", 
   expect(() => specOf({ web: WEB, db: { ...DB, port: undefined } })).toThrow('db has no address')
 })
 
-test("a database keeps its host's port, and a new one avoids those of other applications", () => {
+test('a database keeps its host port, and a new database avoids the ports of other applications', () => {
   const { application } = specOf({ db: DB })
   const { db: first = 0 } = hostPortsFor(application, {}, [])
   expect(hostPortsFor(application, {}, [first])).toEqual({ db: first + 1 })
@@ -50,7 +50,7 @@ test("a database keeps its host's port, and a new one avoids those of other appl
   expect(hostPortsFor(specOf({ db: { ...DB, ports: ['5433:5432'] } }).application, {}, [])).toEqual({})
 })
 
-test("a plain host gets none of the balancer's settings and secrets", () => {
+test("a host that is not a load balancer gets none of the load balancer's settings or secrets", () => {
   const services = {
     web: { command: 'x', domains: 'shop.example.org', hsts: '1d' },
     admin: { command: 'x', domains: 'admin.example.org', basic_auth: { ada: '${TOKEN}' } },
@@ -68,7 +68,7 @@ test("a plain host gets none of the balancer's settings and secrets", () => {
   expect([plain.origin.sections, plain.settings.balancer]).toEqual([{ notify: 'true' }, undefined])
 })
 
-test('each single point of failure has one line', () => {
+test('each single point of failure is described in one line', () => {
   const release = releaseOn(A, { web: { ...WEB, domains: ['shop.example.org'] }, db: DB })
   const volumes = [{ name: 'data', host: 'b', generation: 1, users: [{ service: 'db', paths: [] }] }]
   const linesOf = (balancers: string[], hasFailover: boolean) =>
@@ -88,7 +88,7 @@ test('each single point of failure has one line', () => {
   expect(linesOf([A.ip, B.ip], true)).toEqual([data])
 })
 
-test('data whose backup no host has confirmed is not said to have no copy (V29)', () => {
+test('a volume without a confirmed backup is reported as unconfirmed, rather than as having no backup (V29)', () => {
   const release = releaseOn(A, { db: DB })
   const volumes = [{ name: 'data', host: 'b', generation: 2, users: [{ service: 'db', paths: [] }] }]
   const releases = new Map([['shop', { ...release, volumes }]])

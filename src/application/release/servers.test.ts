@@ -100,7 +100,7 @@ function filesAt(paths: string): Record<string, string> {
   return Object.fromEntries(paths.split(/\s+/).map(path => [path, path]))
 }
 
-test('a single-page application answers each page, but no missing script', {
+test('a single-page application serves index.html for any page, but responds with 404 for a missing script', {
   tags: 'system',
 }, async () => {
   const { ask } = await serve(SITE)
@@ -114,13 +114,13 @@ test('a single-page application answers each page, but no missing script', {
   expect(await ask('/.env', 'text/html')).toBe('404')
 })
 
-test('a site with 404.html shows that for a missing page', { tags: 'system' }, async () => {
+test('a site with a 404.html serves it for missing pages', { tags: 'system' }, async () => {
   const { ask } = await serve({ ...SITE, '404.html': 'lost' })
   expect(await ask('/orders/7', 'text/html')).toBe('404 lost')
   expect(await ask('/docs/')).toBe('200 docs')
 })
 
-test('a site below a path of its domain finds its files, and redirects within that path', {
+test('a site under a path prefix serves its files, and redirects within that prefix', {
   tags: 'system',
 }, async () => {
   const { ask } = await serve(SITE, { domains: ['shop.example.org/help'] })
@@ -131,7 +131,7 @@ test('a site below a path of its domain finds its files, and redirects within th
   expect(await ask('/help/docs')).toBe('302 /help/docs/')
 })
 
-test('browsers keep only the files with a hash in their names', { tags: 'system' }, async () => {
+test('only files with a hash in their names are cached as immutable', { tags: 'system' }, async () => {
   const names = [
     'assets/index-Ab3_x-9Z.js',
     'assets/js/Carousel.js',
@@ -155,7 +155,7 @@ test('browsers keep only the files with a hash in their names', { tags: 'system'
   expect(responses[0]?.headers.get('content-encoding')).toBe('gzip')
 })
 
-test("browsers also keep the files of a site that is only the bundler's folder", {
+test("hashed files are also cached as immutable if the site consists only of the bundler's directory", {
   tags: 'system',
 }, async () => {
   const { get } = await serve(
@@ -165,7 +165,7 @@ test("browsers also keep the files of a site that is only the bundler's folder",
   expect((await get('/_nuxt/BscPB0Ol.js')).headers.get('cache-control')).toContain('immutable')
 })
 
-test('nginx itself accepts the file with its settings', { tags: 'system' }, () => {
+test('nginx accepts the bundled nginx.conf', { tags: 'system' }, () => {
   const settings = `${ownFolder()}/packaging/servers/nginx.conf`
   expect(() =>
     execFileSync(programPath('nginx'), ['-tq', '-e', 'stderr', '-p', folderWith({}), '-c', settings]),
@@ -175,17 +175,21 @@ test('nginx itself accepts the file with its settings', { tags: 'system' }, () =
 const SERVERS = ['static', 'php']
 const SYSTEM = { tags: 'system' }
 
-test.for(SERVERS)('%s: . sends only the files of a site', SYSTEM, async server => {
-  const open = '/a.css /vendor/a.js /prism.php.js /robots.txt /.well-known/a /uploads/a.docx'
-  const closed = `/.env /staging.yaml /staging.env /shop.sqlite /config.php.bak /config.php.txt /config.ini /composer.lock
+test.for(SERVERS)(
+  "`%s: .` serves the site's public files, but not its configuration, source code or private data",
+  SYSTEM,
+  async server => {
+    const open = '/a.css /vendor/a.js /prism.php.js /robots.txt /.well-known/a /uploads/a.docx'
+    const closed = `/.env /staging.yaml /staging.env /shop.sqlite /config.php.bak /config.php.txt /config.ini /composer.lock
     /Dockerfile /a.phps /vendor/a.php /counter /data/users.json /data/a.txt /others/a.txt /uploads/a.php`
-  const keys = { [server]: '.', data: ['counter', 'data', 'uploads'], publicData: ['uploads'] }
-  const { served } = await serve(filesAt(`${open} ${closed}`), keys, ['others'])
-  expect(await served(`${open} ${closed}`)).toEqual(filesAt(open))
-})
+    const keys = { [server]: '.', data: ['counter', 'data', 'uploads'], publicData: ['uploads'] }
+    const { served } = await serve(filesAt(`${open} ${closed}`), keys, ['others'])
+    expect(await served(`${open} ${closed}`)).toEqual(filesAt(open))
+  },
+)
 
 test.for(SERVERS)(
-  'under %s, a link leads only to the served folder and to public data',
+  'with %s, a symlink is followed only into the served directory or into public data',
   SYSTEM,
   async server => {
     const { served, add } = await serve(
@@ -230,7 +234,7 @@ test.for(SERVERS)(
 )
 
 test.for(SERVERS)(
-  'under %s, the served folder can be a link only to public data',
+  'with %s, the served directory can only be a symlink if it points to public data',
   SYSTEM,
   async server => {
     const out = await serve({ public: '-> /etc' }, { [server]: 'public' })
@@ -243,20 +247,23 @@ test.for(SERVERS)(
   },
 )
 
-test('the page for missing paths is no way out of a static site', SYSTEM, async () => {
+test('a symlinked 404.html cannot expose a file outside a static site', SYSTEM, async () => {
   const { ask } = await serve({ '404.html': '-> /etc/passwd' })
   expect(await ask('/orders/7')).toBe('404')
 })
 
-test('Apache runs each type of PHP, but in data only where the file allows it', SYSTEM, async () => {
-  const scripts = `public/view.phtml public/a.phar public/a.php.bak public/plugins/a.php storage/public/a.php
+test(
+  'Apache runs every type of PHP file, but runs files in data directories only if `executable_data` allows it',
+  SYSTEM,
+  async () => {
+    const scripts = `public/view.phtml public/a.phar public/a.php.bak public/plugins/a.php storage/public/a.php
     storage/public/a.PHP storage/public/a.phtml storage/public/b/index.php storage/public/page.html`
-  const { ask, served } = await serve(
-    {
-      ...Object.fromEntries(scripts.split(/\s+/).map(path => [path, SCRIPT])),
-      'public/index.php': 'home',
-      'public/storage': '-> ../storage/public',
-      'public/.htaccess': `Options +FollowSymLinks +MultiViews +Indexes
+    const { ask, served } = await serve(
+      {
+        ...Object.fromEntries(scripts.split(/\s+/).map(path => [path, SCRIPT])),
+        'public/index.php': 'home',
+        'public/storage': '-> ../storage/public',
+        'public/.htaccess': `Options +FollowSymLinks +MultiViews +Indexes
         AddType application/x-httpd-php .php
         RewriteEngine On
         RewriteRule ^files/(.*) storage/$1 [L]
@@ -264,47 +271,52 @@ test('Apache runs each type of PHP, but in data only where the file allows it', 
           SetHandler application/x-httpd-php
           Require all granted
         </FilesMatch>`,
-    },
-    {
-      php: 'public',
-      data: ['storage', 'public/plugins'],
-      publicData: ['storage/public'],
-      executableData: ['public/plugins'],
-    },
-  )
-  for (const path of ['/', '/orders/7.log', '/index.php/a', '/storage/missing.png', '/storage/a'])
-    expect.soft(await ask(path), path).toBe('200 home')
-  for (const path of ['/view.phtml', '/a.phar', '/plugins/a.php'])
-    expect.soft(await ask(path), path).toBe('200 42')
-  const paths =
-    '/a.php.bak /storage/a.php /storage/a.php/x.png /storage/a.PHP /storage/a.phtml /storage/b/ /files/a.php /files/page.html'
-  expect(await served(paths)).toEqual({ '/files/page.html': SCRIPT })
-})
+      },
+      {
+        php: 'public',
+        data: ['storage', 'public/plugins'],
+        publicData: ['storage/public'],
+        executableData: ['public/plugins'],
+      },
+    )
+    for (const path of ['/', '/orders/7.log', '/index.php/a', '/storage/missing.png', '/storage/a'])
+      expect.soft(await ask(path), path).toBe('200 home')
+    for (const path of ['/view.phtml', '/a.phar', '/plugins/a.php'])
+      expect.soft(await ask(path), path).toBe('200 42')
+    const paths =
+      '/a.php.bak /storage/a.php /storage/a.php/x.png /storage/a.PHP /storage/a.phtml /storage/b/ /files/a.php /files/page.html'
+    expect(await served(paths)).toEqual({ '/files/page.html': SCRIPT })
+  },
+)
 
-test('no .htaccess in data is obeyed, but one that denies closes its folder', SYSTEM, async () => {
-  const open = '/uploads/a.png /plugins/a.css'
-  const closed =
-    '/uploads/old/a.pdf /uploads/b/new/c/a.pdf /uploads/some/a.pdf /staff/uploads/a.pdf /uploads/few/a.pdf /uploads/gate/a.pdf'
-  const publicData = ['uploads', 'staff/uploads']
-  const { served, add } = await serve(
-    { ...filesAt(`${open} ${closed}`), 'staff/.htaccess': 'Require ip 192.0.2.1' },
-    { php: '.', data: [...publicData, 'plugins'], publicData, executableData: ['plugins'] },
-  )
-  add({
-    'uploads/.htaccess': `${LEAK}\n<Files *.php>\nDeny from all\n</Files>`,
-    'plugins/.htaccess': LEAK,
-    'uploads/few/.htaccess': 'Order allow,deny\nAllow from 192.0.2.1',
-    'uploads/gate/.htaccess': 'RewriteRule ^ /index.php [L]',
-    'uploads/old/.htaccess': 'deny from all',
-    'uploads/b/new/.htaccess': '<IfModule mod_authz_core.c>\n  Require all denied\n</IfModule>',
-    'uploads/some/.htaccess': '<FilesMatch "\\.(php|pdf)$">\nRequire all denied\n</FilesMatch>',
-    'staff/uploads/.htaccess': 'Require all granted',
-  })
-  expect(await served(`${open} ${closed}`)).toEqual(filesAt(open))
-})
+test(
+  'an .htaccess file in a data directory is not applied, but if it denies access, the directory is not served',
+  SYSTEM,
+  async () => {
+    const open = '/uploads/a.png /plugins/a.css'
+    const closed =
+      '/uploads/old/a.pdf /uploads/b/new/c/a.pdf /uploads/some/a.pdf /staff/uploads/a.pdf /uploads/few/a.pdf /uploads/gate/a.pdf'
+    const publicData = ['uploads', 'staff/uploads']
+    const { served, add } = await serve(
+      { ...filesAt(`${open} ${closed}`), 'staff/.htaccess': 'Require ip 192.0.2.1' },
+      { php: '.', data: [...publicData, 'plugins'], publicData, executableData: ['plugins'] },
+    )
+    add({
+      'uploads/.htaccess': `${LEAK}\n<Files *.php>\nDeny from all\n</Files>`,
+      'plugins/.htaccess': LEAK,
+      'uploads/few/.htaccess': 'Order allow,deny\nAllow from 192.0.2.1',
+      'uploads/gate/.htaccess': 'RewriteRule ^ /index.php [L]',
+      'uploads/old/.htaccess': 'deny from all',
+      'uploads/b/new/.htaccess': '<IfModule mod_authz_core.c>\n  Require all denied\n</IfModule>',
+      'uploads/some/.htaccess': '<FilesMatch "\\.(php|pdf)$">\nRequire all denied\n</FilesMatch>',
+      'staff/uploads/.htaccess': 'Require all granted',
+    })
+    expect(await served(`${open} ${closed}`)).toEqual(filesAt(open))
+  },
+)
 
 test.for(SERVERS)(
-  "under %s, neither a folder's index nor a rewrite leads out of public data",
+  'with %s, neither a directory index nor a rewrite rule can expose files outside public data',
   SYSTEM,
   async server => {
     const { served, add } = await serve(
@@ -326,7 +338,7 @@ test.for(SERVERS)(
   },
 )
 
-test('the first copy into DATA_DIR deletes no file that is there', () => {
+test('the first copy into DATA_DIR does not delete files that are already there', () => {
   const folder = folderWith(filesAt('app/uploads/a.png data/uploads.new'))
   linkData(folder, ['uploads'])
   expect(readdirSync(`${folder}/data`).sort()).toEqual(['uploads', 'uploads.new'])

@@ -28,7 +28,7 @@ const pauseOf = (state: HostState, node = 'other') =>
   state.nextOrderMs(node) - (state.attempt?.atMs ?? 0)
 
 test.for(['crash', 'acme-refused', 'acme-challenge', 'acme-bad-response', 'acme-hook'] as const)(
-  'after each %s, the pause grows, until there is one order a day',
+  'after each %s, the backoff grows until there is only one order per day',
   code => {
     const state = newState()
     expect(mostInOneHour(failForAWeek(state, code))).toBeLessThan(5)
@@ -36,7 +36,7 @@ test.for(['crash', 'acme-refused', 'acme-challenge', 'acme-bad-response', 'acme-
   },
 )
 
-test('a name that points elsewhere gets its first order after a minute, then at most one in an hour', () => {
+test('a domain that resolves elsewhere gets its first order after a minute, and then at most one per hour', () => {
   const state = newState()
   state.recordSelfCheck({ problem: NO_ADDRESS }, 0)
   const times = failForAWeek(state, 'acme-challenge')
@@ -44,7 +44,7 @@ test('a name that points elsewhere gets its first order after a minute, then at 
   expect(state.problem('lb')?.code).toBe('acme-no-address')
 })
 
-test('a name that was repaired after days is ordered within 15 minutes of its last failure', () => {
+test('a domain whose DNS is fixed after several days is ordered within 15 minutes of its last failure', () => {
   const state = newState()
   state.recordSelfCheck({ problem: NO_ADDRESS }, 0)
   failForAWeek(state, 'acme-challenge')
@@ -52,14 +52,14 @@ test('a name that was repaired after days is ordered within 15 minutes of its la
   expect(pauseOf(state)).toBe(15 * MINUTE)
 })
 
-test('behind NAT, where the self-check always fails, the real cause is shown, and the pauses are the usual ones', () => {
+test('behind NAT, where the self-check always fails, the real cause is shown and the normal backoff applies', () => {
   const state = newState()
   state.recordSelfCheck({ problem: NO_ADDRESS }, 0)
   failForAWeek(state, 'acme-unreachable')
   expect([state.problem('lb')?.code, pauseOf(state)]).toEqual(['acme-unreachable', 15 * MINUTE])
 })
 
-test('muster apply shortens a pause, but not one that the authority has demanded', () => {
+test('`muster apply` shortens the backoff, but not a delay that the authority requested', () => {
   const state = newState()
   failForAWeek(state, 'acme-refused')
   state.requestRetry()
@@ -73,7 +73,7 @@ test('muster apply shortens a pause, but not one that the authority has demanded
   expect(pauseOf(state)).toBe(DAY)
 })
 
-test('another balancer takes over the pause, on its own clock, and tries before the one that has failed', () => {
+test('another load balancer adopts the backoff, adjusted to its own clock, and retries before the one that failed', () => {
   const [failed, other] = [newState(), newState()]
   failForAWeek(failed, 'acme-refused')
   other.mergeAttempt({ host: failed.host, attempt: failed.attempt }, HOUR)
@@ -81,14 +81,14 @@ test('another balancer takes over the pause, on its own clock, and tries before 
   expect(pauseOf(other)).toBeLessThan(pauseOf(failed, 'lb'))
 })
 
-test('a clock that is set back does not make a pause longer', () => {
+test('setting the clock back does not extend the backoff', () => {
   const state = newState()
   state.beginAttempt('lb', 365 * DAY)
   state.correctTimes(DAY)
   expect(state.nextOrderMs('other')).toBe(DAY + 5_000)
 })
 
-test('a name is new for 30 s, or until its first order has failed', () => {
+test('a domain counts as new for 30 s, or until its first order fails', () => {
   const state = newState()
   const attempt = state.beginAttempt('lb-1', 0)
   expect([state.isNew(29_000), state.isNew(30_000)]).toEqual([true, false])

@@ -15,7 +15,7 @@ const applicant = (host: string, more: Partial<Applicant> = {}) => ({
 const many = (count: number, more: Partial<Applicant> = {}) =>
   Array.from({ length: count }, (_, index) => applicant(`n${index}.test`, more))
 
-test('of 500 new names, 300 are ordered at once, and then one each 36 s', () => {
+test('of 500 new domains, 300 are ordered immediately, and the rest at one every 36 s', () => {
   const waits = new Limits(LETS_ENCRYPT).forecast(many(500), NOW)
   expect([waits.size, waits.get('n300.test'), waits.get('n499.test')?.untilMs]).toEqual([
     200,
@@ -24,7 +24,7 @@ test('of 500 new names, 300 are ordered at once, and then one each 36 s', () => 
   ])
 })
 
-test('the 51st name below a domain waits 202 minutes, and delays neither a renewal nor another domain', () => {
+test('the 51st subdomain of a domain waits 202 minutes, but does not delay renewals or other domains', () => {
   const domain = 'shop.test'
   const queue = [
     ...many(400, { domain }),
@@ -36,7 +36,7 @@ test('the 51st name below a domain waits 202 minutes, and delays neither a renew
   expect(waits.get('n50.test')).toEqual({ limit: 'domain', untilMs: NOW + 201.6 * MINUTE })
 })
 
-test('wrong names leave 250 orders to the others', () => {
+test('misconfigured domains leave 250 orders available for the other domains', () => {
   const limits = new Limits(LETS_ENCRYPT)
   for (const wrong of many(100, { isDoubtful: true }))
     if (limits.waitOf(wrong, NOW) === undefined) limits.spend('orders', wrong, NOW)
@@ -47,7 +47,7 @@ test.for([
   ['failures', 12 * MINUTE],
   ['name', 33.6 * HOUR],
 ] as const)(
-  'the limit of five %s holds for a renewal, also on another balancer with another clock',
+  'the "%s" limit of five also applies to a renewal, even on another load balancer with a different clock',
   ([limit, waitMs]) => {
     const [own, other] = [new Limits(LETS_ENCRYPT), new Limits(LETS_ENCRYPT)]
     const name = applicant('shop.test', { isRenewal: true })
@@ -57,14 +57,14 @@ test.for([
   },
 )
 
-test('another authority has no limits but the pauses that it demands', () => {
+test("an authority other than Let's Encrypt has no rate limits, except for the delays that it requests", () => {
   const limits = new Limits('https://ca.internal/directory')
   expect(limits.forecast(many(500), NOW).size).toBe(0)
   limits.pause('orders', applicant('shop.test'), NOW + HOUR)
   expect(limits.forecast([...many(500), applicant('old', { isRenewal: true })], NOW).size).toBe(500)
 })
 
-test('a clock that is set back by a year blocks no order for longer than one token takes', () => {
+test('setting the clock back by a year blocks orders only until one token is refilled', () => {
   const limits = new Limits(LETS_ENCRYPT)
   limits.spend('orders', applicant('shop.test'), NOW + 365 * 24 * HOUR)
   limits.prune(NOW)

@@ -4,7 +4,7 @@ import { DisruptionBudget } from './disruption-budget.ts'
 const serving = (member: string) => ({ member, isInTraffic: true })
 const absent = (member: string) => ({ member, isInTraffic: false })
 
-test('of two last servers that want to stop at once, the second one waits until the first is back', () => {
+test('if the last two servers want to stop at the same time, the second waits until the first is back', () => {
   const budget = new DisruptionBudget()
   expect(budget.ask('web', 'web-1', [serving('web-2')], 1, 0)).toBeUndefined()
   // The drain of web-1 is not visible yet.
@@ -13,7 +13,7 @@ test('of two last servers that want to stop at once, the second one waits until 
   expect(budget.ask('web', 'web-2', [serving('web-1')], 1, 15_000)).toBeUndefined()
 })
 
-test('a server whose member has left is expected back for a minute', () => {
+test('a server whose member has left is expected to return for one minute', () => {
   const budget = new DisruptionBudget()
   budget.ask('web', 'web-1', [serving('web-2')], 1, 0)
   expect(budget.ask('web', 'web-2', [], 1, 59_000)).toBe('web-1')
@@ -43,7 +43,7 @@ test('the old instance of a service waits for the new one on the same host', () 
   expect(budget.ask('web', 'web-1', [serving('web-1')], 1, 1)).toBeUndefined()
 })
 
-test('no server waits for one that has stopped while its pool needed none', () => {
+test("a server does not wait for another server that stopped while the pool's minimum was zero", () => {
   const budget = new DisruptionBudget()
   budget.ask('web', 'a', [], 0, 0)
   expect(budget.ask('web', 'b', [], 1, 10_000)).toBeUndefined()

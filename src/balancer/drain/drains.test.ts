@@ -223,7 +223,7 @@ async function operator(fakeCluster: FakeCluster, at = 'op-9', clock: Clock = sy
 
 const ORDER = { server: 'web-2', user: 'root', reason: 'new disk', force: false }
 
-test('a drain is active on every balancer, survives their restarts, and is cancelled on all of them', async () => {
+test('a drain applies on every load balancer, survives a restart, and can be canceled on all of them', async () => {
   const fakeCluster = new FakeCluster(['lb-1', 'lb-2'])
   const first = await hold(fakeCluster, 'lb-1')
   using second = await hold(fakeCluster, 'lb-2')
@@ -248,7 +248,7 @@ test('a drain is active on every balancer, survives their restarts, and is cance
   await expect(drains.undo({ server: 'web-2' })).rejects.toThrow('not been drained by an operator')
 })
 
-test('a drain with any user name is valid for balancers, and one with an invalid reason is refused', async () => {
+test("a drain's user name is sanitized so that load balancers accept it, but an invalid reason is refused", async () => {
   const fakeCluster = new FakeCluster(['lb-1'])
   using _one = await hold(fakeCluster, 'lb-1')
   const drains = await operator(fakeCluster)
@@ -260,7 +260,7 @@ test('a drain with any user name is valid for balancers, and one with an invalid
   await expect(drains.drain({ ...ORDER, reason: 'a\nb' })).rejects.toThrow('one line')
 })
 
-test('a server that is drained twice keeps the first drain, with the name of its operator', async () => {
+test("draining a server a second time keeps the first drain, including its operator's name", async () => {
   const fakeCluster = new FakeCluster(['lb-1'])
   using _one = await hold(fakeCluster, 'lb-1')
   const drains = await operator(fakeCluster)
@@ -268,7 +268,7 @@ test('a server that is drained twice keeps the first drain, with the name of its
   expect(await drains.drain({ server: 'web-2', user: 'eve', force: false })).toEqual(first)
 })
 
-test('a silent balancer is listed, and drains the server when somebody asks for the progress', async () => {
+test('an unresponsive load balancer is listed, and applies the drain when someone later checks the progress', async () => {
   const fakeCluster = new FakeCluster(['lb-1', 'lb-2'])
   using _one = await hold(fakeCluster, 'lb-1')
   using late = await hold(fakeCluster, 'lb-2')
@@ -283,7 +283,7 @@ test('a silent balancer is listed, and drains the server when somebody asks for 
   expect(late.drained()).toEqual(['web-2'])
 })
 
-test('an undo also brings back the servers that a balancer has kept out', async () => {
+test('undoing a drain also readmits servers that a load balancer was keeping out of rotation', async () => {
   const fakeCluster = new FakeCluster(['lb-1'])
   using first = await hold(fakeCluster, 'lb-1')
   const drains = await operator(fakeCluster)
@@ -293,7 +293,7 @@ test('an undo also brings back the servers that a balancer has kept out', async 
   expect(first.balancer.readmitted).toEqual(['10.0.0.2:3000'])
 })
 
-test('without a cluster key, a drain says that it needs the key, and a leave is still checked', async () => {
+test("without a cluster key, a drain fails and asks for the key, but leaving still checks the pool's minimum", async () => {
   const fakeCluster = new FakeCluster(['lb-1'])
   fakeCluster.hasKey = false
   using first = await hold(fakeCluster, 'lb-1')
@@ -303,7 +303,7 @@ test('without a cluster key, a drain says that it needs the key, and a leave is 
   await expect(drains.assertMayLeave([])).rejects.toMatchObject({ why: { code: 'below-minimum' } })
 })
 
-test('a drain ends an hour after its server is gone, but not while another balancer has the server or is silent', async () => {
+test('a drain expires an hour after its server is gone, unless another load balancer has the server or does not respond', async () => {
   const fakeCluster = new FakeCluster(['lb-1', 'lb-2'])
   const clock = new VirtualClock()
   using first = await hold(fakeCluster, 'lb-1', new FakeBalancer(), clock)
@@ -326,7 +326,7 @@ test('a drain ends an hour after its server is gone, but not while another balan
   expect(await drainedAfter(0)).toEqual(['web-2', 'web-4'])
 })
 
-test('a drain is refused if too few servers would be left, even if the balancer was not asked before', async () => {
+test('a drain that would leave too few servers is refused, even if it is sent straight to the load balancer', async () => {
   const fakeCluster = new FakeCluster(['lb-1', 'lb-2'])
   using first = await hold(fakeCluster, 'lb-1')
   using two = await hold(fakeCluster, 'lb-2')
@@ -342,7 +342,7 @@ test('a drain is refused if too few servers would be left, even if the balancer 
   expect(two.drained()).toEqual(['web-2'])
 })
 
-test('when both servers of a pool are drained at once, one drain is refused, although HAProxy still has both in traffic', async () => {
+test('if both servers of a pool are drained at once, one drain is refused, even though both are still in rotation', async () => {
   const fakeCluster = new FakeCluster(['lb-1', 'lb-2'])
   using first = await hold(fakeCluster, 'lb-1')
   using two = await hold(fakeCluster, 'lb-2')
@@ -357,7 +357,7 @@ test('when both servers of a pool are drained at once, one drain is refused, alt
   expect(two.drained()).toEqual(first.drained())
 })
 
-test('a balancer may leave unless it is the only one and its pools have servers', async () => {
+test('a load balancer may leave unless it is the only one and its pools have servers', async () => {
   const pools = [{ name: 'web', servers: ['web-1', 'web-2'] }]
   const alone = await operator(new FakeCluster(['lb-1']), 'lb-1')
   await expect(alone.assertMayLeave(pools)).rejects.toThrow(
@@ -369,7 +369,7 @@ test('a balancer may leave unless it is the only one and its pools have servers'
   await oneOfTwo.assertMayLeave(pools)
 })
 
-test('a server that its pool needs may not leave, even if the first response of the balancer is lost', async () => {
+test("a server that its pool needs may not leave, even if the load balancer's first response is lost", async () => {
   const fakeCluster = new FakeCluster(['lb-1'])
   using first = await hold(fakeCluster, 'lb-1')
   first.balancer.min = 2
@@ -378,7 +378,7 @@ test('a server that its pool needs may not leave, even if the first response of 
   await expect(leaving.assertMayLeave([])).rejects.toThrow('web-2 cannot leave')
 })
 
-test('a list of more than 64 drains says that it is incomplete, and each drain can be listed by name', async () => {
+test('a list of more than 64 drains is marked as incomplete, but every drain can still be looked up by name', async () => {
   const fakeCluster = new FakeCluster(['lb-1'])
   using _one = await hold(fakeCluster, 'lb-1')
   const drains = await operator(fakeCluster)
@@ -391,7 +391,7 @@ test('a list of more than 64 drains says that it is incomplete, and each drain c
   expect((await drains.list({ server: 'zoe' })).drains).toMatchObject([{ server: 'zoe' }])
 })
 
-test('a drain from a balancer whose clock is ahead can be cancelled', async () => {
+test('a drain on a load balancer whose clock is ahead can be canceled', async () => {
   const fakeCluster = new FakeCluster(['lb-1'])
   const ahead = { ...systemClock, wallMs: () => systemClock.wallMs() + 3_600_000 }
   using first = await hold(fakeCluster, 'lb-1', new FakeBalancer(), ahead)
@@ -421,7 +421,7 @@ test('a forced drain without a reason is refused', async () => {
   )
 })
 
-test('a drain of an unknown server or pool fails and says what is missing', async () => {
+test('draining an unknown server or pool fails with an error that says what was not found', async () => {
   const fakeCluster = new FakeCluster(['lb-1'])
   using _one = await hold(fakeCluster, 'lb-1')
   const drains = await operator(fakeCluster)
@@ -434,7 +434,7 @@ test('a drain of an unknown server or pool fails and says what is missing', asyn
   await expect(nobody.drain(ORDER)).rejects.toThrow('no load balancer is alive')
 })
 
-test('a server of a sticky pool counts as drained only 5 s after its last request', async () => {
+test('a server in a sticky pool counts as drained only once 5 s have passed since its last request', async () => {
   const fakeCluster = new FakeCluster(['lb-1'])
   using first = await hold(fakeCluster, 'lb-1')
   first.balancer.isStickyPool = true
@@ -446,7 +446,7 @@ test('a server of a sticky pool counts as drained only 5 s after its last reques
   expect((await drains.list()).drains).toMatchObject([{ done: true, balancers: [{ bound: false }] }])
 })
 
-test('drained servers take traffic again while all other servers are down, unless a drain was forced', async () => {
+test('drained servers return to rotation while all other servers are down, unless the drain was forced', async () => {
   const fakeCluster = new FakeCluster(['lb-1'])
   const clock = new VirtualClock()
   using first = await hold(fakeCluster, 'lb-1', new FakeBalancer(), clock)
@@ -470,7 +470,7 @@ test('drained servers take traffic again while all other servers are down, unles
   expect(first.drained()).toEqual(['web-2'])
 })
 
-test('a service that can still get new clients hears of one open request, so that it does not stop', async () => {
+test('while a service can still get new clients, the load balancer reports one open request so that it does not stop', async () => {
   const fakeCluster = new FakeCluster(['lb-1'])
   using _balancer = await hold(fakeCluster, 'lb-1')
   const request = { ...where('web-1'), phase: 'drain' } as const
@@ -515,7 +515,7 @@ async function sharingBalancers() {
   return { fakeCluster, addresses, drains: await operator(fakeCluster), [Symbol.dispose]: stop }
 }
 
-test('the drain of a balancer without servers is done when it has neither an address nor a connection', async () => {
+test('the drain of a load balancer without servers is done once it has no virtual IP and no connections', async () => {
   using cluster = await sharingBalancers()
   const { addresses, drains } = cluster
   const progress = async () => (await drains.list()).drains[0]
@@ -529,7 +529,7 @@ test('the drain of a balancer without servers is done when it has neither an add
   expect(await progress()).toMatchObject({ done: true })
 })
 
-test('the drain of an active balancer needs --yes if connections would break, and --force if nobody can take over', async () => {
+test('draining an active load balancer needs --yes if connections would break, and --force if no standby can take over', async () => {
   using cluster = await sharingBalancers()
   const { fakeCluster, addresses, drains } = cluster
   addresses.refusal = { code: 'move-no-target', ip: '10.0.0.50', to: undefined }
@@ -549,7 +549,7 @@ test('the drain of an active balancer needs --yes if connections would break, an
   expect(await drains.drain({ server: 'lb-1', yes: true })).toMatchObject({ takenBack: false })
 })
 
-test('a balancer that shares no address and has no server is not drained', async () => {
+test('draining a load balancer that has no virtual IP and no servers is refused', async () => {
   const fakeCluster = new FakeCluster(['lb-1'])
   using _balancer = await hold(fakeCluster, 'lb-1')
   const drains = await operator(fakeCluster)

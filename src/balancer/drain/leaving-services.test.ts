@@ -40,13 +40,13 @@ async function waitForBudget(...responses: Readonly<Record<string, string | unde
   return { asked, waited }
 }
 
-test('the first balancer decides who may stop, even if another one answers sooner', async () => {
+test('the first load balancer decides which server may stop, even if another one responds sooner', async () => {
   const granted = { 'lb-1': undefined, 'lb-2': undefined }
   const result = await waitForBudget({ 'lb-2': undefined }, { ...granted, 'lb-1': 'web-2' }, granted)
   expect(result).toEqual({ asked: 3, waited: [expect.stringContaining('until web-2 is in rotation')] })
 })
 
-test('if the first balancer stays silent, the next one decides', async () => {
+test('if the first load balancer does not respond, the next one decides', async () => {
   const onlySecond = { 'lb-2': undefined }
   const result = await waitForBudget(onlySecond, onlySecond, onlySecond, onlySecond)
   expect(result).toEqual({ asked: 4, waited: [] })
@@ -66,7 +66,7 @@ function behindOneBalancer(askBalancers: unknown): LeavingServices {
   } as never)
 }
 
-test('a balancer that needs 800 ms for each response is heard', async () => {
+test('a drain works with a load balancer that takes 800 ms for each response', async () => {
   const heard = new Set<string>()
   const leaving = behindOneBalancer(
     async (call: { timeoutMs: number }, { phase }: { phase: string }) => {
@@ -80,7 +80,7 @@ test('a balancer that needs 800 ms for each response is heard', async () => {
   expect([...heard]).toEqual(['drain', 'out'])
 })
 
-test('after stop.drain, an instance that is replaced for its memory waits for a request, but not for WebSockets or sticky clients', async () => {
+test('after stop.drain, an instance over its memory limit still waits for requests, but not for WebSockets or sticky clients', async () => {
   const open = [3, 3, 3, 2]
   const askBalancers = async (_: unknown, { phase }: { phase: string }) => {
     const sessions = phase === 'drain' ? (open.shift() ?? 2) : 0

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { POOL_CALL, SERVICE_CALL } from './queries.ts'
 
-test("a request whose address or pool could break a line on HAProxy's socket is refused", () => {
+test("a request whose address or pool could inject a command into HAProxy's socket is refused", () => {
   const accepts = (change: object) =>
     POOL_CALL.request.safeParse({ ip: 'fd00::7', port: 80, phase: 'close', pool: 'web', ...change })
       .success
@@ -16,7 +16,7 @@ test("a request whose address or pool could break a line on HAProxy's socket is 
   expect(changes.filter(accepts)).toEqual([])
 })
 
-test('an invalid response of a balancer counts as one open request', () => {
+test('an invalid response from a load balancer counts as one open request', () => {
   for (const json of [undefined, 0, {}, { sessions: -1, hasStickyClients: false }])
     expect(SERVICE_CALL.response.parse(json)).toEqual({ sessions: 1, hasStickyClients: false })
 })

@@ -77,7 +77,7 @@ const drain = (
   signal = new AbortController().signal,
 ) => waitUntilUnused(ask, 'drain', hurriedClock(), signal, options)
 
-test('a drain ends when no balancer has a request or a sticky client left', async () => {
+test('a drain finishes when no load balancer has open requests or sticky clients left', async () => {
   const cluster = fakeCluster({ a: ['3', '1', '0'], b: ['0', '0 1', '0 1', '0 1', '0'] })
   expect(await drain(cluster)).toEqual({
     usedBy: new Map(),
@@ -87,7 +87,7 @@ test('a drain ends when no balancer has a request or a sticky client left', asyn
   expect(cluster.rounds).toBe(5)
 })
 
-test('balancers are asked once a second while requests are open, and once more when the time is up', async () => {
+test('load balancers are polled once a second while requests are open, and once more at the deadline', async () => {
   const cluster = fakeCluster({ a: ['12'], b: ['0'] })
   expect(await drain(cluster, { untilMs: 30_200 })).toMatchObject({
     usedBy: new Map([['a', requests(12)]]),
@@ -95,7 +95,7 @@ test('balancers are asked once a second while requests are open, and once more w
   expect(cluster.rounds).toBe(33)
 })
 
-test('when the time is up, the result has the last response of each balancer', async () => {
+test('at the deadline, the result contains the last response from each load balancer', async () => {
   const cluster = fakeCluster({ a: ['3'], b: ['0 1', undefined, undefined], c: ['0 0 web 1 1 1'] })
   expect(await drain(cluster, { untilMs: 600 })).toEqual({
     usedBy: new Map([
@@ -124,7 +124,7 @@ function silences() {
   return { named, afterQuery }
 }
 
-test('a silent balancer is listed after one second, and the service waits for it until the time is up', async () => {
+test('an unresponsive load balancer is reported after one second, and the service waits for it until the deadline', async () => {
   const { named, afterQuery } = silences()
   const cluster = fakeCluster({ a: ['0'], b: [undefined] })
   const outcome = await drain(cluster, { untilMs: 3_000, afterQuery })
@@ -132,7 +132,7 @@ test('a silent balancer is listed after one second, and the service waits for it
   expect(named).toEqual([['b']])
 })
 
-test('with `silent: wait` a service waits until silent balancers answer or have failed', async () => {
+test("with `ifSilent: 'wait'`, a service waits until unresponsive load balancers respond or are declared failed", async () => {
   const answering = fakeCluster({ a: ['5'], b: [...Array.from({ length: 40 }, () => undefined), '0'] })
   expect(await drain(answering, { untilMs: 1_000, ifSilent: 'wait' })).toMatchObject({ silent: [] })
   expect(answering.rounds).toBe(41)
@@ -160,7 +160,7 @@ test('a process may be stopped when two queries in a row find no requests', asyn
   expect(cluster.rounds).toBe(5)
 })
 
-test('a drain that is aborted asks the balancers once more', async () => {
+test('an aborted drain queries the load balancers one last time', async () => {
   const hurry = new AbortController()
   hurry.abort()
   expect(await drain(fakeCluster({ a: ['7'] }), {}, hurry.signal)).toMatchObject({
@@ -168,7 +168,7 @@ test('a drain that is aborted asks the balancers once more', async () => {
   })
 })
 
-test('a drain ends at once in a cluster without balancers', async () => {
+test('a drain finishes immediately in a cluster without load balancers', async () => {
   expect(await drain(fakeCluster({}))).toEqual({
     usedBy: new Map(),
     silent: [],
@@ -176,7 +176,7 @@ test('a drain ends at once in a cluster without balancers', async () => {
   })
 })
 
-test('sticky clients are waited for until 30 minutes after the last click, also if a reload forgets it', async () => {
+test('a drain waits for sticky clients until 30 minutes after their last request, even if a reload loses that time', async () => {
   const clock = hurriedClock()
   const [clickMs, reloadMs] = [600_000, 900_000]
   const ask: QueryBalancers = async () => {

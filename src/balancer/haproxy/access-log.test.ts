@@ -25,7 +25,7 @@ function send(port: number, text: string): Promise<void> {
   })
 }
 
-test('the access log has the name of the member that answered, also after the member is gone', async () => {
+test('the access log names the member that served a request, even after the member is gone', async () => {
   const log = logFile()
   const { start, port } = await rig({}, { accessLog: log.path })
   const [first, second] = [await web('127.0.21.2'), await web('127.0.21.3')]
@@ -41,7 +41,7 @@ test('the access log has the name of the member that answered, also after the me
   expect([...new Set(servers)]).toEqual(['web-127-0-21-2', 'web-127-0-21-3'])
 })
 
-test('no request can fake a line or a field of the access log, or write its query there', async () => {
+test('a request cannot forge a line or field in the access log, and its query string is not logged', async () => {
   const log = logFile()
   const { start, port } = await rig({ access_log: true }, { accessLog: log.path })
   const { server } = await web('127.0.21.2')

@@ -11,7 +11,7 @@ function endingOf(status: number, bodyMs: number, upload = '1') {
   return accessRecordOf(`${request} host=- id=- body=${bodyMs} upload=${upload} grpc=-`, PARTS)?.ending
 }
 
-test('a server may close the connection after its response to an upload, but not before it or in a stream', () => {
+test('a server may close the connection after responding to an upload, but not before responding or during a stream', () => {
   expect([endingOf(200, 5), endingOf(413, 5_000), endingOf(500, 5)]).toEqual(['--', '--', '--'])
   expect([endingOf(-1, -1), endingOf(200, 5_000), endingOf(200, 5, '-')]).toEqual(['SD', 'SD', 'SD'])
 })

@@ -54,7 +54,7 @@ async function shopWith(servers: readonly WantedServer[], settings: { sticky?: '
   return { balancer, ask, serversFor, deploy, ips: servers.map(({ ip }) => ip).sort() }
 }
 
-test('during a deploy, page loads are balanced, and all else goes to the server of the page', async () => {
+test('during a deploy, page loads are balanced, and all other requests go to the server that served the page', async () => {
   const { ask, serversFor, deploy, ips, balancer } = await shopWith((await startServers()).servers)
   const { reloads } = balancer.status()
   await deploy()
@@ -92,7 +92,7 @@ test('before and after a deploy, no cookie is set or followed', { tags: 'slow' }
   )
 })
 
-test('a page whose server drains or dies gets the other servers, and loses no request', async () => {
+test("if a page's server drains or dies, its requests go to the other servers, and none is lost", async () => {
   const { all, servers } = await startServers()
   const { ask, serversFor, deploy, ips } = await shopWith(servers)
   await deploy()
@@ -107,7 +107,7 @@ test('a page whose server drains or dies gets the other servers, and loses no re
   for (const method of ['POST', 'GET']) expect(await serversFor({ cookie }, method)).toEqual(others)
 })
 
-test('a second balancer follows the cookie, although its servers have other slots', async () => {
+test('a second load balancer follows the cookie, even though its servers are in different slots', async () => {
   const { servers } = await startServers()
   const [first, second] = [await shopWith(servers), await shopWith(servers.toReversed())]
   for (const _ of servers) {
@@ -117,7 +117,7 @@ test('a second balancer follows the cookie, although its servers have other slot
   }
 })
 
-test('a sticky pool keeps its own cookie during a deploy, also for page loads', async () => {
+test('a sticky pool keeps using its own cookie during a deploy, even for page loads', async () => {
   const { ask, serversFor, deploy } = await shopWith((await startServers()).servers, {
     sticky: 'cookie',
   })

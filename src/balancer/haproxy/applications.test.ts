@@ -21,7 +21,7 @@ import { until } from '../../../test/harness/wait.ts'
 
 afterEach(endAll)
 
-test('an event stream may be silent for longer than timeouts.server', async () => {
+test('an event stream may be idle for longer than timeouts.server', async () => {
   let sendEvent: (() => void) | undefined
   const servers = await serversWith(1, ({ url }, response) => {
     if (url === '/slow') return
@@ -38,7 +38,7 @@ test('an event stream may be silent for longer than timeouts.server', async () =
 })
 
 test.each([10, 50_000])(
-  'an event stream that answers a POST of %i bytes of JSON may be silent, too',
+  'an event stream in response to a POST with %i bytes of JSON may also be idle for longer than timeouts.server',
   async size => {
     let sendEvent: (() => void) | undefined
     const servers = await serversWith(1, (incoming, response) => {
@@ -60,7 +60,7 @@ test.each([10, 50_000])(
   },
 )
 
-test('a form reaches the application only when a slow client has sent all of it', async () => {
+test('a form from a slow client reaches the application only once the client has sent all of it', async () => {
   const seen: string[] = []
   const servers = await serversWith(1, ({ url = '' }, response) => response.end(String(seen.push(url))))
   const site = await siteWith(servers)
@@ -71,7 +71,7 @@ test('a form reaches the application only when a slow client has sent all of it'
   expect(seen).toEqual(['/page', '/form'])
 })
 
-test('each POST has a connection of its own, and an early response to an upload arrives', async () => {
+test('each POST gets its own server connection, and an early response to an upload reaches the client', async () => {
   const ports = new Set<number | undefined>()
   const servers = await serversWith(1, ({ socket, url }, response) => {
     ports.add(socket.remotePort)
@@ -88,7 +88,7 @@ test('each POST has a connection of its own, and an early response to an upload 
     ).toBe('413 ')
 })
 
-test('with protocol h2, a gRPC stream waits for its server, works both ways, and ends with trailers', async () => {
+test('with protocol h2, a gRPC stream waits for a server, works in both directions, and ends with trailers', async () => {
   const [ip, port] = ['127.0.21.2', freshPort()]
   const grpc = createServer().on('stream', stream => {
     stream.on('error', () => undefined).respond({ ':status': 200 }, { waitForTrailers: true })
@@ -112,7 +112,7 @@ test('with protocol h2, a gRPC stream waits for its server, works both ways, and
   expect((await once(call.end(), 'trailers'))[0]).toMatchObject({ 'grpc-status': '0' })
 })
 
-test('visitors get the page of error_page or of errorfile when no server comes', async () => {
+test('clients get the page from `error_page` or `errorfile` when no server becomes available', async () => {
   const [page, errorfile] = ['sorry.html', '503.http'].map(name => join(temporaryDirectory(), name))
   writeFileSync(page ?? '', '<h1>Back soon</h1>')
   writeFileSync(errorfile ?? '', 'HTTP/1.0 503 Service Unavailable\r\n\r\nClosed')
@@ -130,7 +130,7 @@ test('visitors get the page of error_page or of errorfile when no server comes',
   expect(await curl(...shown, `${site.http}/other`)).toBe('Closed 503 ')
 })
 
-test('requests do not wait for a pool whose servers an operator has all drained', async () => {
+test('requests are not held if an operator has drained all servers of the pool', async () => {
   const [server] = await serversWith(1, (_, response) => response.end())
   if (server === undefined) throw new Error('no server')
   const site = await siteWith([server], {
@@ -142,7 +142,7 @@ test('requests do not wait for a pool whose servers an operator has all drained'
   expect(await curl(...STATUS, site.http)).toBe('503 ')
 })
 
-test('requests wait while a registry drains all servers of a pool, because the next ones may be starting', async () => {
+test('requests are held while a registry drains all servers of a pool, because replacements may be starting', async () => {
   const [server] = await serversWith(1, (_, response) => response.end())
   if (server === undefined) throw new Error('no server')
   const site = await siteWith([server], {

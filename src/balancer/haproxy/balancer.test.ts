@@ -18,7 +18,7 @@ import { until } from '../../../test/harness/wait.ts'
 
 afterEach(endAll)
 
-test('a ready server enters and leaves traffic without a reload', async () => {
+test('a ready server enters and leaves rotation without a reload', async () => {
   const { start, port, config } = await rig()
   const balancer = await start()
   await balancer.whenIdle()
@@ -51,7 +51,7 @@ function stateOf(balancer: Balancer, server: WantedServer): string | undefined {
   return balancer.status().pools[0]?.servers.find(other => other.name === server.name)?.state
 }
 
-test('a plain server gets traffic as soon as it answers, and not before', async () => {
+test('a plain server gets traffic as soon as it responds, and not before', async () => {
   const { start, port } = await rig()
   const balancer = await start()
   const a = await web('127.0.21.2')
@@ -69,7 +69,7 @@ test('a plain server gets traffic as soon as it answers, and not before', async 
   expect(balancer.status().reloads).toBe(0)
 })
 
-test('a server that is announced as ready but does not answer gets no traffic, and the status says why', async () => {
+test('a server that is announced as ready but does not respond gets no traffic, and the status says why', async () => {
   const { start } = await rig()
   const balancer = await start()
   const a = await web('127.0.21.2')
@@ -81,7 +81,7 @@ test('a server that is announced as ready but does not answer gets no traffic, a
 
 // With many slots, the agent queries HAProxy only about the server that is leaving.
 test.each([20, 200])(
-  'a member that left is drained: its running request ends normally, then its server is removed (%i slots)',
+  'a member that left is drained, so its open request completes before its server is removed (%i slots)',
   async slots => {
     const { start, port } = await rig({ pools: poolsOf({ web: { slots } }) })
     const balancer = await start()
@@ -207,7 +207,7 @@ test.each([
 )
 
 test.each(['slots', 'named'] as const)(
-  'if the only server of a pool moves to another port, the old port gets traffic until the new one answers (%s)',
+  "if a pool's only server moves to another port, the old port gets traffic until the new one responds (%s)",
   async template => {
     const { start, port } = await rig({ template })
     const balancer = await start()
@@ -272,7 +272,7 @@ test.each(['has no saved servers', 'was changed'])(
   },
 )
 
-test('sixty servers that join at once all get traffic after a few reloads', async () => {
+test('sixty servers that join at once all get traffic after at most three reloads', async () => {
   const { start } = await rig()
   const balancer = await start()
   const { server } = await web('0.0.0.0')
@@ -290,7 +290,7 @@ test('sixty servers that join at once all get traffic after a few reloads', asyn
   expect(balancer.status().reloads).toBeLessThanOrEqual(3)
 })
 
-test('the template `named` has one line per member, so HAProxy is reloaded when a member joins or leaves', async () => {
+test('the `named` template has one line per member, so HAProxy is reloaded when a member joins or leaves', async () => {
   const { start, port, config } = await rig({ template: 'named' })
   const balancer = await start()
   const a = await web('127.0.21.2')
@@ -311,7 +311,7 @@ test('the template `named` has one line per member, so HAProxy is reloaded when 
   expect(balancer.status().reloads).toBeGreaterThan(0)
 })
 
-test('a template from before Muster works unchanged, and the status says which retry settings it lacks', async () => {
+test('a template that predates Muster works unchanged, and the status says which retry settings it lacks', async () => {
   const dir = await mkdtemp(join(tmpdir(), 'mbt-'))
   endings.push(() => rm(dir, { recursive: true }))
   const path = join(dir, 'classic.hbs')
@@ -358,7 +358,7 @@ listen site
   expect((await get(frontPort)).status).toBe(503)
 })
 
-test('a template from before Muster gets no servers of pools that this balancer does not have', async () => {
+test('a template that predates Muster gets no servers from pools that this load balancer does not have', async () => {
   const dir = await mkdtemp(join(tmpdir(), 'mbt-'))
   endings.push(() => rm(dir, { recursive: true }))
   const path = join(dir, 'classic.hbs')
@@ -399,7 +399,7 @@ test('a server whose name could break a configuration line is refused, counted a
   expect(await readFile(config.configPath, 'utf8')).toBe(before)
 })
 
-test('a killed HAProxy starts again with every server', async () => {
+test('a killed HAProxy restarts with all of its servers', async () => {
   const { start, port } = await rig()
   const balancer = await start()
   const a = await web('127.0.21.2')
@@ -415,7 +415,7 @@ test('a killed HAProxy starts again with every server', async () => {
 })
 
 test.each(['while the agent runs', 'before the agent starts'])(
-  'if HAProxy’s sockets are deleted %s, HAProxy makes them again and keeps its servers',
+  "if HAProxy's sockets are deleted %s, HAProxy recreates them and keeps its servers",
   async when => {
     const { port, config, haproxyProcess } = await rig()
     const runDir = join(config.runDir, 'run')
@@ -442,7 +442,7 @@ test.each(['while the agent runs', 'before the agent starts'])(
   },
 )
 
-test('if HAProxy refuses the configuration of a new agent, the old one stays active', async () => {
+test("if HAProxy refuses a new agent's configuration, the previous configuration stays active", async () => {
   const { start, port, config, haproxyProcess } = await rig()
   const first = await start()
   const a = await web('127.0.21.2')
@@ -461,7 +461,7 @@ test('if HAProxy refuses the configuration of a new agent, the old one stays act
   expect((await get(port)).body).toBe('127.0.21.2')
 })
 
-test('no GET request is lost when a server is killed under load, and the server enters again when it is back', async () => {
+test('no GET request is lost when a server is killed under load, and the dead server is put into maintenance', async () => {
   const { start, port } = await rig()
   const balancer = await start()
   const a = await web('127.0.21.2')
@@ -503,7 +503,7 @@ test.each(['slots', 'named'] as const)(
 )
 
 test.each(['slots', 'named'] as const)(
-  'a new HAProxy starts with every server of the last file in traffic, even those that were down (%s)',
+  'a new HAProxy starts with every server from the last file in rotation, even those that were down (%s)',
   async template => {
     const { start, config } = await rig({ template, reloadSpacingMs: 1 })
     const first = await start()
@@ -547,7 +547,7 @@ test('if HAProxy is missing or too old, the error says so, and nothing is starte
   expect(haproxyProcess.status().state).toBe('stopped')
 })
 
-test('when a server dies, its GET requests are sent again, but not its POST requests, and the status counts them until a reload', async () => {
+test('when a server dies, GET requests are retried but POST requests are not, and the status counts retries until a reload', async () => {
   const { start, port, config } = await rig()
   const balancer = await start()
   const a = await web('127.0.21.2')
@@ -577,7 +577,7 @@ test('when a server dies, its GET requests are sent again, but not its POST requ
   expect(retries()).toBe(0)
 })
 
-test('if another process uses the address, the error says so before anything is started', async () => {
+test("if another process is using a frontend's address, the error says so before anything is started", async () => {
   const taken = await web('127.0.21.1')
   const { config, haproxyProcess } = await rig({
     frontends: frontendsOf({ www: { bind: `127.0.21.1:${taken.server.port}`, pool: 'web' } }),
@@ -587,7 +587,7 @@ test('if another process uses the address, the error says so before anything is 
   expect(haproxyProcess.status().state).toBe('stopped')
 })
 
-test('a balancer starts before its host has the address of a frontend, if the bind line says transparent', async () => {
+test('with `transparent` on the bind line, a load balancer starts even if its host does not have that address yet', async () => {
   const port = freshPort()
   const bind = [`127.0.21.1:${port}`, `192.0.2.1:${port} transparent`]
   const { start } = await rig({ frontends: frontendsOf({ www: { bind, pool: 'web' } }) }, { port })
@@ -615,18 +615,21 @@ test.each([
     'for the statistics',
     (bind: string) => ({ stats: { ip: '127.0.21.1', port: Number(bind.split(':')[1]) } }),
   ],
-])('an address that another HAProxy has is not shared with it: %s', async (_, taken) => {
-  const first = await rig()
-  await first.start()
-  const { config, haproxyProcess } = await rig(taken(`127.0.21.1:${first.port}`))
-  const deps = { clock: systemClock, random: systemRandom, log: silentLog, haproxyProcess }
-  await expect(startBalancer(config, deps)).rejects.toThrow(
-    `cannot listen on 127.0.21.1:${first.port}: `,
-  )
-  expect(haproxyProcess.status().state).toBe('stopped')
-})
+])(
+  'an address that another HAProxy is listening on is refused rather than shared: %s',
+  async (_, taken) => {
+    const first = await rig()
+    await first.start()
+    const { config, haproxyProcess } = await rig(taken(`127.0.21.1:${first.port}`))
+    const deps = { clock: systemClock, random: systemRandom, log: silentLog, haproxyProcess }
+    await expect(startBalancer(config, deps)).rejects.toThrow(
+      `cannot listen on 127.0.21.1:${first.port}: `,
+    )
+    expect(haproxyProcess.status().state).toBe('stopped')
+  },
+)
 
-test('if a new port is in use, HAProxy listens on it soon after it is free', async () => {
+test('if a newly configured port is in use, HAProxy listens on it soon after it becomes free', async () => {
   const { start, config, haproxyProcess } = await rig()
   const first = await start()
   await first.stop({ keepHaproxy: true })
@@ -667,7 +670,7 @@ test('a server that is down gets no traffic after a reload', async () => {
   for (let i = 0; i < 4; i++) expect((await get(port)).status).toBe(200)
 })
 
-test('sticky clients keep their server after a reload, and the cookie is the same on every balancer', async () => {
+test('the sticky cookie for a server is the same on every load balancer', async () => {
   const pools = poolsOf({ web: { sticky: 'cookie' } })
   const first = await rig({ pools })
   const second = await rig({ pools })

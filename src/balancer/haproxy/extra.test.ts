@@ -9,7 +9,7 @@ afterEach(endAll)
 
 const ORDER = { actor: 'a test', causes: [] }
 
-test("one more line for HAProxy works without a template, and HAProxy's error about such a line names its setting", async () => {
+test("extra lines work without a custom template, and HAProxy's error about such a line names the setting", async () => {
   const spare = await web('127.0.21.9')
   const { start, config, port } = await rig({ reloadSpacingMs: 1 })
   const first = await start()
@@ -29,7 +29,7 @@ test("one more line for HAProxy works without a template, and HAProxy's error ab
   )
 })
 
-test("the next agent leaves the user's own servers alone", async () => {
+test('after a handover, the new agent leaves servers from `balancer.extra` alone', async () => {
   const spare = await web('127.0.21.9')
   const pools = { web: [`server spare 127.0.21.9:${spare.server.port} backup`] }
   const extra = { global: [], defaults: [], stats: [], frontends: {}, pools }

@@ -20,7 +20,7 @@ async function choicesOf({ http }: { http: string }): Promise<string[]> {
   return (await curl(`${http}/[1-60]`)).trim().split(' ')
 }
 
-test('balancers that share an address hash alike, and a leave moves only the clients of that server', async () => {
+test('load balancers that share a virtual IP hash identically, and when a server leaves, only its clients move', async () => {
   const servers = await startServers()
   const first = await siteWith(servers, { pools }, true)
   const second = await siteWith(servers.slice(2), { pools }, true)
@@ -46,7 +46,7 @@ test('balancers that share an address hash alike, and a leave moves only the cli
   expect(second.balancer.status().reloads).toBe(reloads)
 })
 
-test('a server of a pool that hashes gets another weight without a reload', async () => {
+test("in a pool that balances by hash, a server's weight changes without a reload", async () => {
   const servers = await startServers()
   const site = await siteWith(servers, { pools })
   const heavy = servers[0]?.ip

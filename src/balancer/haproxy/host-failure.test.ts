@@ -37,7 +37,7 @@ test.each([
   { replicas: [6, 1], balance: 'roundrobin' },
   { replicas: [3, 3], balance: 'source' },
 ])(
-  'a host whose replicas die one after another loses no GET: $replicas, $balance',
+  "no GET is lost when a host's replicas die one after another: $replicas, $balance",
   async ({ replicas, balance }) => {
     const { site, hosts, all } = await siteOn(replicas, { balance })
     const responses = sendGets(site.port, 60)
@@ -51,7 +51,7 @@ test.each([
   },
 )
 
-test('a retry that has to wait for a free connection is not taken by the dying host', async () => {
+test('a retry that has to wait for a free connection does not go to the dying host', async () => {
   const { site, hosts, all, stat } = await siteOn([2, 1], { max_connections: 4 }, frozenClock())
   const [first, second] = hosts[0] as [Replica, Replica]
   const responses = sendGets(site.port, 12)
@@ -64,7 +64,7 @@ test('a retry that has to wait for a free connection is not taken by the dying h
   expect(await statusesAfterAnswering(all, responses)).toEqual(new Set([200]))
 })
 
-test('if the other host stays full, the retry goes to the same host after all', async () => {
+test('if the other host has no free connection for too long, the retry falls back to the same host', async () => {
   const { site, hosts, all, stat } = await siteOn([2, 1], { max_connections: 1 })
   const [first, second] = hosts[0] as [Replica, Replica]
   const responses = sendGets(site.port, 3)
@@ -76,7 +76,7 @@ test('if the other host stays full, the retry goes to the same host after all', 
   expect(await statusesAfterAnswering(all, responses)).toEqual(new Set([200]))
 })
 
-test('the agent does not report the weights of an avoided host as a foreign change', async () => {
+test('the agent does not report the lowered weights of an avoided host as drift', async () => {
   const { site, hosts, all, stat } = await siteOn([2, 1], { max_connections: 1 }, frozenClock())
   const responses = sendGets(site.port, 3)
   await until(() => all.every(({ open }) => open === 1))
@@ -91,7 +91,7 @@ test('the agent does not report the weights of an avoided host as a foreign chan
   expect(stat('weight').slice(0, 3)).toEqual(['1', '1', '2'])
 })
 
-test('a weight of 0 that the agent sets while a host is avoided stays', async () => {
+test('a weight of 0 that the agent sets while a host is avoided is kept afterwards', async () => {
   const { site, hosts, all, stat } = await siteOn([2, 1], { max_connections: 1 }, frozenClock())
   const responses = sendGets(site.port, 3)
   await until(() => all.every(({ open }) => open === 1))
@@ -107,7 +107,7 @@ test('a weight of 0 that the agent sets while a host is avoided stays', async ()
   expect(site.balancer.status().drifts).toEqual([])
 })
 
-test('a request whose body is too large to retry takes no host out of rotation', async () => {
+test('a request whose body is too large to retry does not take a host out of rotation', async () => {
   const { site, stat } = await siteOn([2, 1], { balance: 'first' }, frozenClock())
   // On a keep-alive connection, HAProxy aborts such a request without a response, and therefore without
   // running any further rules.
@@ -116,7 +116,7 @@ test('a request whose body is too large to retry takes no host out of rotation',
   expect(stat('weight').slice(0, 3)).toEqual(['1', '1', '1'])
 })
 
-test('a host that was avoided for too long is not avoided again at once', async () => {
+test('a host that was avoided for too long is not immediately avoided again', async () => {
   const { site, all, stat, send } = await siteOn([2, 1], { max_connections: 1 }, frozenClock())
   // Keep one request waiting, because HAProxy 3.2 gives the first waiting request to an idle server
   // regardless of its weight.
@@ -145,13 +145,13 @@ test('the list of avoided servers does not grow with the number of retries', asy
   expect(lines.length).toBeLessThanOrEqual(3)
 })
 
-test('with two retries, a GET that crashes the application still leaves one of four servers', async () => {
+test('with two retries, a GET that crashes the application leaves one of four servers running', async () => {
   const { site, all } = await siteOn([3, 1], { balance: 'first', retries: { attempts: 2 } })
   expect(await curl(...STATUS, `${site.http}/crash`)).toBe('502 ')
   expect(await countDead(all)).toBe(3)
 })
 
-test('requests that fail on living servers leave no host out of rotation', async () => {
+test('requests that fail on live servers do not leave a host out of rotation', async () => {
   const { site, stat } = await siteOn([2, 2], { timeouts: { server: '1s' } }, frozenClock())
   const statuses = ['/close', '/junk', '/slow'].map(path => curl(...STATUS, `${site.http}${path}`))
   expect(await Promise.all(statuses)).toEqual(['502 ', '502 ', '504 '])

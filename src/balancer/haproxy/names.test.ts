@@ -63,7 +63,7 @@ async function startWith(shopDomains: string[], more: object = {}) {
   return { ...made, balancer, ask, configWith, openTunnel }
 }
 
-test('domains come and go without a reload, a plan changes none, and a new HAProxy has them', async () => {
+test('domains are added and removed without a reload, a plan does not change them, and they survive a reload', async () => {
   const { balancer, ask, configWith } = await startWith(['http://a.test', 'http://b.test'])
   const next = configWith(['http://a.test', 'http://c.test'])
   const owners = () =>
@@ -82,7 +82,7 @@ test('domains come and go without a reload, a plan changes none, and a new HAPro
   expect(await ask('other.example', '/', ...STATUS)).toBe('503 ')
 })
 
-test('a series of reloads ends the workers with the fewest connections, and none for its age', async () => {
+test('a series of reloads stops the old workers with the fewest connections, and never stops one because of its age', async () => {
   const { balancer, config, configWith, openTunnel } = await startWith(['http://a.test'], {
     old_workers: { max: 2 },
   })
@@ -98,7 +98,7 @@ test('a series of reloads ends the workers with the fewest connections, and none
   expect(readFileSync(config.configPath, 'utf8')).not.toContain('hard-stop-after')
 })
 
-test('workers that were just replaced do not push out one that has stayed for long', () => {
+test('workers that were just replaced do not cause a long-running old worker to be stopped', () => {
   const worker = (pid: number, ageS: number, sessions: number) => ({
     pid,
     ageMs: ageS * 1_000,
@@ -109,7 +109,7 @@ test('workers that were just replaced do not push out one that has stayed for lo
   expect(surplusWorkers([...recent, ...settled], 5_000, 2).map(({ pid }) => pid)).toEqual([4])
 })
 
-test('a change of one server renders and parses only its own pool, and gives the same file as a full render', async () => {
+test('a change to one server re-renders and re-parses only its pool, and gives the same file as a full render', async () => {
   const { config } = await rig(settingsOf({ pools: { web: {}, other: {} } }))
   const render = await loadTemplate(config)
   const layout = new Layout(config, render, 100_000)

@@ -10,7 +10,7 @@ afterEach(endAll)
 
 const PAGE = { pool: 'web', host: 'shop.test', path: '/', isHttps: true }
 
-test("Muster's own request reaches its server past the pool's rules, and is neither counted nor logged", async () => {
+test("Muster's own request bypasses the pool's rules to reach its server, and is neither counted nor logged", async () => {
   const servers = await serversWith(1, (_, response) => response.end('for visitors'))
   const seen: object[] = []
   const { server: chosen } = await web('::1', freshPort(), ({ headers }, response) => {
@@ -34,7 +34,7 @@ test("Muster's own request reaches its server past the pool's rules, and is neit
   expect(balancer.status()).toMatchObject({ drifts: [], missingSettings: [] })
 })
 
-test("Muster's own request has the protocol of its pool, and a pool without domains takes none", async () => {
+test("Muster's own request uses its pool's protocol, and is not sent for a pool without a `domains` setting", async () => {
   const address = { ip: '127.0.21.2', port: freshPort() }
   const server = createServer((_, response) => response.writeHead(204).end())
   await new Promise<void>(resolve => server.listen(address.port, address.ip, resolve))

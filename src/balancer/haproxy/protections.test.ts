@@ -52,7 +52,7 @@ async function protectedSite(web: Pool, more: Given = {}, onRequest = echo) {
   return { ...(await siteWith(both, { ...more, pools })), servers }
 }
 
-test('only a user with his own password gets in, over HTTPS, and the server does not see it', async () => {
+test('basic auth admits only users with their own password, over HTTPS, and hides the password from the server', async () => {
   const site = await protectedSite({ basic_auth: { alice: 'correct: hörse', bob: 'staple' } })
   const as = (user: string, ...more: string[]) => curl(...STATUS, '--user', user, ...more, site.https)
   const wrong = [as('alice:staple'), as('alice:'), as('eve:staple'), as('bob:Staple', '--data', 'x')]
@@ -67,7 +67,7 @@ test('only a user with his own password gets in, over HTTPS, and the server does
   expect(await curl(...OTHER, '--user', 'a:b', site.http)).toMatch(/^Basic /)
 })
 
-test('no output has a password or its hash', async () => {
+test('no output reveals a password or its hash', async () => {
   const { config } = await protectedSite({ basic_auth: { alice: 'PLANTED' } })
   const file = readFileSync(config.configPath, 'utf8')
   const [hash = ''] = /\b[\da-f]{64}\b/.exec(file) ?? []
@@ -76,7 +76,7 @@ test('no output has a password or its hash', async () => {
     expect(shown).not.toMatch(new RegExp(`PLANTED|${hash}`))
 })
 
-test('only listed visitors get in, and only a trusted proxy can name the visitor', async () => {
+test("only clients on the allow list are admitted, and only a trusted proxy can supply the client's address", async () => {
   const site = await protectedSite({ ip_allow_list: ['127.0.8.2', '203.0.113.0/24'] }, PROXY)
   const status = (...args: string[]) => curl(...STATUS, ...args, site.http)
   expect(await status('--interface', '127.0.8.2')).toBe('200 ')
@@ -86,7 +86,7 @@ test('only listed visitors get in, and only a trusted proxy can name the visitor
   expect(await status(...OTHER)).toBe('200 ')
 })
 
-test('each address or /64 network has its own rate, and wrong passwords count', async () => {
+test('each address or /64 network has its own rate limit, and requests with a wrong password count toward it', async () => {
   const web = { rate_limit: { average: 3, period: '1h' }, basic_auth: { a: 'b' } }
   const site = await protectedSite(web, PROXY)
   const get = (visitor: string, ...args: string[]) =>
@@ -131,7 +131,7 @@ test.each(['--http1.1', '--http2'])(
   },
 )
 
-test('a length of more than 32 bits is compared with the limit, too', async () => {
+test('a Content-Length that needs more than 32 bits is also checked against the limit', async () => {
   const site = await protectedSite({ max_request_body: '3g' }, {}, (_, response) => response.end())
   const statusOf = (length: bigint) =>
     curl(...STATUS, '-H', `Content-Length: ${length}`, '--data', 'x'.repeat(20_000), site.http)
@@ -141,7 +141,7 @@ test('a length of more than 32 bits is compared with the limit, too', async () =
   expect(await statusOf(3n * 2n ** 30n)).toBe('200 ')
 })
 
-test('pages are compressed, event streams are not, and only HTTPS has HSTS', async () => {
+test('pages are compressed but event streams are not, and HSTS is only sent over HTTPS', async () => {
   const text = 'hello '.repeat(1_000)
   const site = await protectedSite({ compress: true, hsts: '365d' }, {}, ({ url }, response) =>
     response.setHeader('content-type', url === '/events' ? 'text/event-stream' : 'text/html').end(text),
@@ -158,7 +158,7 @@ test('pages are compressed, event streams are not, and only HTTPS has HSTS', asy
   expect([await hsts(site.http), await hsts(...OTHER, site.https)]).toEqual(['200 ', '200 '])
 })
 
-test('a name of redirect_from leads to the first domain in one step, with path and query', async () => {
+test('a domain in redirect_from redirects to the first domain in one step, and keeps the path and query', async () => {
   const secure = await protectedSite({
     domains: ['shop.test', 'b.test'],
     redirect_from: 'www.shop.test',
@@ -176,7 +176,7 @@ test('a name of redirect_from leads to the first domain in one step, with path a
   expect(await location(plain.http, 'www.shop.test:81')).toBe('308 //shop.test:81/a?b=1')
 })
 
-test('maintenance begins and ends without a reload, and outlasts one', async () => {
+test('maintenance mode starts and stops without a reload, and survives a reload', async () => {
   const sorry = join(temporaryDirectory(), 'sorry.html')
   writeFileSync(sorry, 'Sorry')
   const { balancer, http } = await protectedSite({ error_page: sorry })
@@ -193,7 +193,7 @@ test('maintenance begins and ends without a reload, and outlasts one', async () 
   expect(await curl(...STATUS, http)).toBe('200 ')
 })
 
-test("a deploy's own request passes all protections, and a visitor cannot pose as one", async () => {
+test("a deploy's own request bypasses all protections, and a client cannot impersonate such a request", async () => {
   const web = { domains: 'shop.test', basic_auth: { a: 'b' }, ip_allow_list: '192.0.2.1' }
   const { balancer, servers, https } = await protectedSite(web)
   await balancer.setMaintenance(new Map([['web', undefined]]), OPERATOR)

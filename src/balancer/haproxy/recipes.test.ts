@@ -23,7 +23,7 @@ function extraOf(title: string): Extra {
   return (parse(yaml) as { balancer: { extra: Extra } }).balancer.extra
 }
 
-test('a closed path is closed in each spelling', async () => {
+test('a restricted path is refused however it is spelled', async () => {
   const servers = await serversWith(1, (_, response) => response.end())
   const www = extraOf('Restrict a path to your own network').frontends.http
   const site = await siteWith(servers, { extra: { frontends: { www } } })
@@ -44,7 +44,7 @@ test('a closed path is closed in each spelling', async () => {
   expect(await curl(...STATUS, `${site.http}/shop/admin`)).toBe('200 ')
 })
 
-test('a header name keeps its case, and a large cookie passes', async () => {
+test('a header name keeps its case, and a large cookie is accepted', async () => {
   const servers = await serversWith(1, ({ rawHeaders }, response) =>
     response.setHeader('set-cookie', 'x'.repeat(20_000)).end(rawHeaders.join()),
   )

@@ -39,7 +39,7 @@ async function siteWithIds(trusted_proxies: readonly string[]) {
 }
 
 test.each([[[]], [[PROXY]]])(
-  "the application, the response and the log have one id, never the visitor's, with the trusted proxies %j",
+  'the application, the response and the log share one request ID that the client cannot set (trusted proxies: %j)',
   async proxies => {
     const { ask, http, https } = await siteWithIds(proxies)
     const forged = ['X-Request-Id: mine', 'X_Request_Id: mine', 'Host: Shop.Test:8080']
@@ -53,7 +53,7 @@ test.each([[[]], [[PROXY]]])(
   },
 )
 
-test("a trusted proxy's id is kept, unless it is too long or could fake a field of the log", async () => {
+test('a request ID from a trusted proxy is kept, unless it is too long or could forge a field in the log', async () => {
   const { ask, http } = await siteWithIds([PROXY])
   const id = 'Root=1-67891233-abcdef012345678912345678'
   const headers = [`X-Request-Id: ${id}`, 'X_Request_Id: other', 'X-Forwarded-For: 203.0.113.5']
@@ -64,7 +64,7 @@ test("a trusted proxy's id is kept, unless it is too long or could fake a field 
   }
 })
 
-test('a line without host name and id is still read as a request', async () => {
+test('an access log line without a host or request ID is still parsed as a request', async () => {
   const { balancer } = await siteWith([])
   const line = '1798279200000 10.0.0.9 GET 200 4 -- web slot1 10.0.0.7:3000 "/cart"'
   for (const text of [line, `${line} host=- id=-`])

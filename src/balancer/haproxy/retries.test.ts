@@ -64,7 +64,7 @@ async function secondRequest(site: string, path: string, ...options: string[]): 
   return statuses.trim().replace(/^200 /, '')
 }
 
-test('a slow request, and one whose response HAProxy refuses, run once', async () => {
+test('a request runs only once if it times out or HAProxy rejects its response', async () => {
   const { servers, runsOf } = await application(2)
   const site = await siteWith(servers, { pools: { web: { timeouts: { server: '2s' } } } })
   const cases = Object.entries({ '/slow': '504', '/junk': '502', '/cookie': '502', '/500': '500' })
@@ -84,7 +84,7 @@ test('a slow request, and one whose response HAProxy refuses, run once', async (
   await Promise.all(asked)
 })
 
-test('a POST whose server dies gets a 502 and runs once, also if the client retries as browsers do', async () => {
+test('a POST whose server dies gets a 502 and runs only once, even with a client that retries like a browser', async () => {
   const { servers, runsOf } = await application(2)
   const site = await siteWith(servers)
   const file = join(temporaryDirectory(), 'upload')
@@ -104,7 +104,7 @@ test('a POST whose server dies gets a 502 and runs once, also if the client retr
       }
 })
 
-test('a POST runs once, also if its server resets the connection before HAProxy waits for the response', async () => {
+test('a POST runs only once, even if its server resets the connection before HAProxy starts waiting for the response', async () => {
   const { servers, runsOf } = await application(2)
   const site = await siteWith(servers)
   const post = () => secondRequest(site.http, '/reset', '--data', 'x')
@@ -126,7 +126,7 @@ test.for([
     expect([await secondRequest(site.http, path, '--data', 'x'), runsOf(path)]).toEqual(['504', 1])
 })
 
-test('a POST whose client has left runs once, and does not count as a death of its server', async () => {
+test('a POST whose client disconnects runs only once, and does not count as a server failure', async () => {
   const { servers, runsOf } = await application(2)
   const site = await siteWith(servers)
   const socket = connect(site.port, new URL(site.http).hostname)
@@ -154,7 +154,7 @@ test('an upload runs once if its server dies while all buffers are full', async 
   expect(uploads).toBe(1)
 })
 
-test('a POST whose server dies runs once, also after the clock was set back', async () => {
+test('a POST whose server dies runs only once, even after the clock was set back', async () => {
   const { servers, runsOf } = await application(2)
   // Lua's clock doesn't follow when the system clock is set back, so it ends up ahead. The soak test
   // really sets the clock back, with libfaketime.
@@ -168,7 +168,7 @@ test('a POST whose server dies runs once, also after the clock was set back', as
 })
 
 test.each([false, true])(
-  'with reuse_unsafe: %s, POSTs share connections or not, and none runs twice',
+  'with reuse_unsafe: %s, POSTs share server connections only if the setting is on, and none runs twice',
   async reuse_unsafe => {
     const used = new WeakSet<object>()
     let runs = 0
@@ -186,7 +186,7 @@ test.each([false, true])(
   },
 )
 
-test('a POST to a hung server ends with an error, also if its client stalls in the body', async () => {
+test('a POST to a hung server fails with an error, even if its client stalls while sending the body', async () => {
   const server = await web('127.0.21.2', freshPort(), () => undefined)
   // The server doesn't even close its side of the connection.
   server.http.on('connection', socket => socket.removeAllListeners('end'))
@@ -210,7 +210,7 @@ test('a POST to a hung server ends with an error, also if its client stalls in t
 })
 
 test.each([1, 4])(
-  'with %i servers, a GET that ends them runs twice, and the same GET again runs once',
+  'with %i servers, a GET that crashes its server runs twice, and runs only once if it is sent again',
   async serverCount => {
     const { servers, runsOf } = await application(serverCount)
     const site = await siteWith(servers)
@@ -222,7 +222,7 @@ test.each([1, 4])(
   },
 )
 
-test("a POST that the application answers with the request queue's status 425 runs once", async () => {
+test('a POST runs only once if the application responds with 425, the status that the request queue uses', async () => {
   const { servers, runsOf } = await application(2)
   const site = await siteWith(servers)
   expect([await secondRequest(site.http, '/425', '--data', 'x'), runsOf('/425')]).toEqual(['425', 1])
@@ -248,7 +248,7 @@ test('early hints give a request at most one more attempt', async () => {
   expect(await runsAfter('/hint/close')).toBeLessThanOrEqual(5)
 })
 
-test('a GET that was only near two crashes is retried again after its next response', async () => {
+test('a GET that merely coincided with two crashes can be retried again once it has succeeded', async () => {
   const { servers, failures, runsOf } = await application(3)
   const site = await siteWith(servers)
   const failingRuns = [1, 2, 4]
@@ -258,7 +258,7 @@ test('a GET that was only near two crashes is retried again after its next respo
   expect([await ask(), await ask(), await ask(), runsOf('/page')]).toEqual(['502 ', '200 ', '200 ', 5])
 })
 
-test('a reset counts as an attempt that the server has not read, but only once', async () => {
+test('a connection reset is treated as an attempt that the server never read, but only once', async () => {
   const { servers, runsOf } = await application(4)
   const site = await siteWith(servers)
   expect([await secondRequest(site.http, '/reset'), runsOf('/reset')]).toEqual([
@@ -280,7 +280,7 @@ test.each([
   ])
 })
 
-test('open GETs are answered after their only server is killed and started again', async () => {
+test('open GETs still succeed after their only server is killed and restarted', async () => {
   const [ip, port] = ['127.0.21.2', freshPort()]
   const startServer = async (onRequest: string) => {
     const code = `require('http').createServer((_, response) => { ${onRequest} }).listen(${port}, '${ip}', () => console.log())`
@@ -311,7 +311,7 @@ test.each([
   ['POST', 'http'],
   ['POST', 'https'],
 ])(
-  'a %s by %s reaches the only living server, although five idle ones have just died',
+  'a %s over %s reaches the only live server, even though five idle servers have just died',
   async (method, scheme) => {
     const pem = readFileSync(certificateIn(temporaryDirectory()))
     const open: ServerResponse[] = []

@@ -3,7 +3,7 @@ import { poolsOf, settingsOf } from '../../../test/support/balancer-settings.ts'
 import { maxconnFor } from './plan/layout.ts'
 import { haproxySpec } from './start.ts'
 
-test('maxconn leaves a descriptor for each checked server and is 10,000 at most', () => {
+test('maxconn reserves a file descriptor for each health check, and defaults to at most 10,000', () => {
   for (const [descriptors, checks] of [
     [20_000, 6_000],
     [20_000, 20],
@@ -20,7 +20,7 @@ test('maxconn leaves a descriptor for each checked server and is 10,000 at most'
   expect(maxconnFor(4_096, 20, 100_000)).toBe(maxconnFor(4_096, 20))
 })
 
-test('HAProxy has enough time to stop for the response of the slowest server', () => {
+test("HAProxy's stop timeout is long enough for the slowest server to respond", () => {
   const config = {
     ...settingsOf({ pools: { web: {}, slow: { timeouts: { server: '2m' } } } }),
     configPath: '/c',

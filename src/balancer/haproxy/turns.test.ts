@@ -95,7 +95,7 @@ test('an upload does not reach the application while its first kilobytes trickle
 })
 
 test.each([[[]], [['127.0.0.0/8']]])(
-  'a visitor has 8 unfinished uploads at a server, and his others follow, with the trusted proxies %j',
+  'a client gets 8 unfinished uploads to a server at a time, and the rest follow later (trusted proxies: %j)',
   async trusted_proxies => {
     const site = await siteThatHolds({ trusted_proxies })
     const from = (visitor: string) => ({ 'content-length': 40_000, 'x-forwarded-for': visitor })
@@ -119,7 +119,7 @@ test.each([[[]], [['127.0.0.0/8']]])(
   },
 )
 
-test('a large header that HAProxy deletes does not hide an upload', async () => {
+test('an upload still counts toward the limit when it has a large header that HAProxy deletes', async () => {
   const site = await siteThatHolds()
   const headers = { 'content-length': 900_000, 'x-forwarded-pad': 'x'.repeat(6_000) }
   for (let count = 0; count < 30; count++)
@@ -131,7 +131,7 @@ test('a large header that HAProxy deletes does not hide an upload', async () => 
   expect(await site.limitAt(8)).toEqual([{ pool: 'web', address: '127.0.0.1' }])
 })
 
-test('a WebSocket over HTTP/2 and a whole form are no uploads', async () => {
+test("a WebSocket over HTTP/2 and a fully sent form don't count as uploads", async () => {
   const site = await siteThatHolds()
   const session = http2Session(site.https)
   await once(session, 'remoteSettings')
@@ -146,14 +146,14 @@ test('a WebSocket over HTTP/2 and a whole form are no uploads', async () => {
   expect(await site.command(`show table ${TURNS_TABLE}`)).toMatch(/@web .*conn_cur=2/)
 })
 
-test("a visitor's slow upload and slow download count together", async () => {
+test("a client's slow uploads and slow downloads count toward the same limit", async () => {
   const site = await siteThatHolds()
   send(site.port, '/up', { 'content-length': 900_000 }, 'POST').write(Buffer.alloc(20_000))
   await stallDownloads(site, 1)
   expect(await site.limitAt(2)).toEqual([{ pool: 'web', address: '127.0.0.1' }])
 })
 
-test('behind a proxy, slow downloads end, and a browser with more requests is not blamed', async () => {
+test("behind a proxy, slow downloads are aborted, and another client with more open requests isn't limited", async () => {
   const trusted_proxies = ['127.0.0.0/8']
   const site = await siteThatHolds({ trusted_proxies })
   await stallDownloads(site, 3, { 'x-forwarded-for': '203.0.113.1' })
@@ -164,7 +164,7 @@ test('behind a proxy, slow downloads end, and a browser with more requests is no
   expect(await site.command(`show table ${LIMITED_TABLE}`)).not.toContain('key=')
 })
 
-test('a limited visitor has one request beside his event stream', async () => {
+test('a limited client can have one open request in addition to its event stream', async () => {
   const site = await siteThatHolds()
   const stream = send(site.port, '/events').end()
   await until(() => site.held.length === 1)
@@ -176,7 +176,7 @@ test('a limited visitor has one request beside his event stream', async () => {
   expect(await curl(...STATUS, '--max-time', '1', site.http)).toBe('000 ')
 })
 
-test('a browser uploads 30 photos at once over HTTP/2', async () => {
+test('a browser can upload 30 photos at once over HTTP/2', async () => {
   const site = await siteThatHolds()
   const session = http2Session(site.https)
   const statuses = Array.from({ length: 30 }, async () => {
@@ -186,7 +186,7 @@ test('a browser uploads 30 photos at once over HTTP/2', async () => {
   expect(await Promise.all(statuses)).toEqual(Array(30).fill(200))
 })
 
-test('a visitor cannot start hundreds of requests by cancelling them', async () => {
+test('a client cannot start hundreds of requests by repeatedly canceling them', async () => {
   const site = await siteThatHolds()
   const session = http2Session(site.https)
   for (let round = 0; round < 10; round++) {
@@ -199,14 +199,14 @@ test('a visitor cannot start hundreds of requests by cancelling them', async () 
   expect(site.held.length).toBeLessThan(150)
 })
 
-test('a request that gets no turn ends with 429', async () => {
+test('a request that times out while waiting for its turn gets a 429', async () => {
   const site = await siteThatHolds({ pools: { web: { outliers: false, timeouts: { server: '1s' } } } })
   const responses = Array.from({ length: 100 }, () => once(send(site.port, '/slow').end(), 'response'))
   const statuses = (await Promise.all(responses)).map(([{ statusCode }]) => statusCode)
   expect(new Set(statuses)).toEqual(new Set([429, 504]))
 })
 
-test('without client_limits, all uploads of a visitor reach the server', async () => {
+test("with client_limits off, all of a client's uploads reach the server", async () => {
   const site = await siteThatHolds({ pools: { web: { ...PATIENT, client_limits: false } } })
   for (let count = 0; count < 60; count++)
     send(site.port, '/up', { 'content-length': 40_000 }, 'POST').write(Buffer.alloc(20_000))
@@ -222,7 +222,7 @@ function sample({ balancer }: Awaited<ReturnType<typeof siteThatHolds>>): true {
   return true
 }
 
-test('a server that answers probes gets all requests of one address, except uploads that trickle', async () => {
+test('a server that responds to probes gets all requests from one IP address, except very slow uploads', async () => {
   const site = await siteThatHolds()
   const upload = (path: string, localAddress: string, length: number, sent: number) =>
     request(site.http + path, {
@@ -245,14 +245,14 @@ test('a server that answers probes gets all requests of one address, except uplo
   expect(site.held.length - 360).toBeLessThan(12)
 })
 
-test('a visitor who has flooded a pool gets all its room when the probes are quick again', async () => {
+test('the limit on a client that flooded a pool is lifted once the probes are fast again', async () => {
   const site = await siteThatHolds()
   await site.command(`set table ${LIMITED_TABLE} key 127.0.0.1@web data.gpt0 2`)
   for (let count = 0; count < 150; count++) send(site.port, '/poll').end()
   await until(() => sample(site) && site.held.length === 150)
 })
 
-test('an office has 300 WebSockets and 300 long polls, and still gets its pages', async () => {
+test('an office with 300 WebSockets and 300 long polls behind one IP address can still load pages', async () => {
   const site = await siteThatHolds()
   const upgrade = {
     connection: 'upgrade',
@@ -275,7 +275,7 @@ test('an office has 300 WebSockets and 300 long polls, and still gets its pages'
   await until(async () => (await getsPage()) && site.held.length === 600)
 })
 
-test("a visitor with many requests steps back in the queue of a pool's servers", async () => {
+test("a client with many open requests lets other clients go first in a pool's queue", async () => {
   const site = await siteThatHolds({ pools: { web: { ...PATIENT, max_connections: 1 } } })
   for (let count = 0; count < 25; count++) send(site.port, '/slow').end()
   const other = once(
@@ -288,7 +288,7 @@ test("a visitor with many requests steps back in the queue of a pool's servers",
   expect(site.held.findIndex(({ req }) => req.url === '/other')).toBeLessThan(12)
 })
 
-test('one address that takes all its connections does not close a pool for the others', async () => {
+test("an IP address that reaches its connection limit doesn't lock other clients out of the pool", async () => {
   const site = await siteThatHolds({ max_connections: 100, pools: { web: PATIENT, other: {} } })
   // The limit is 80 connections. HAProxy may refuse a connection earlier, because with several threads
   // its count can briefly be too high.
@@ -303,7 +303,7 @@ test('one address that takes all its connections does not close a pool for the o
   expect(await curl(...OTHER, site.http)).toBe('200 ')
 })
 
-test('one visitor behind a proxy cannot fill HAProxy with forms that a protection waits for', async () => {
+test('a client behind a proxy cannot fill HAProxy with unfinished forms that max_request_body has to wait for', async () => {
   const site = await siteThatHolds({
     max_connections: 100,
     trusted_proxies: ['127.0.0.1'],
@@ -318,7 +318,7 @@ test('one visitor behind a proxy cannot fill HAProxy with forms that a protectio
   expect((await once(last, 'response'))[0]).toMatchObject({ statusCode: 429 })
 })
 
-test('the open requests of one pool leave connections for another pool', async () => {
+test('hanging requests in one pool cannot use up the connections that another pool needs', async () => {
   const site = await siteThatHolds({
     max_connections: 100,
     frontends: { www: { routes: [{ host: 'other.test', pool: 'other' }] } },

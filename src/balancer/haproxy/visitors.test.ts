@@ -58,7 +58,7 @@ const FORGED = [
 ]
 
 test.each([[[]], [['127.0.9.0/24']]])(
-  "the application gets none of a visitor's forwarding headers, with the trusted proxies %j",
+  "a client's own forwarding headers never reach the application (trusted proxies: %j)",
   async trusted_proxies => {
     const site = await siteWith(await echoServers(), { trusted_proxies })
     expect(await headersSeen(site.http, '127.0.8.1', ...FORGED)).toEqual(own('127.0.8.1', 'http'))
@@ -68,7 +68,7 @@ test.each([[[]], [['127.0.9.0/24']]])(
   },
 )
 
-test('behind trusted proxies, the visitor is the last address that the proxy has added, and only the scheme is kept', async () => {
+test('behind a trusted proxy, the client IP is the last address in X-Forwarded-For, and only the scheme header is kept', async () => {
   const site = await siteWith(await echoServers(), { trusted_proxies: ['127.0.9.0/24', '10.1.1.1'] })
   const visitors = {
     '203.0.113.5': '203.0.113.5',
@@ -101,7 +101,7 @@ test('behind trusted proxies, the visitor is the last address that the proxy has
   expect(seen.match(/203[\d.]+/g)).toEqual(['203.0.113.1', '203.0.113.2'])
 })
 
-test('with two hops, only a listed second proxy names the visitor, and no third one does', async () => {
+test('with trusted_hops 2, a second proxy can report the client IP only if it is trusted, and a third proxy never can', async () => {
   const given = { trusted_proxies: '127.0.9.0/24', trusted_hops: 2 }
   const site = await siteWith(await echoServers(), given)
   const seen = (chain: string) => headersSeen(site.http, '127.0.9.1', `X-Forwarded-For: ${chain}`)
@@ -112,22 +112,29 @@ test('with two hops, only a listed second proxy names the visitor, and no third 
 test.each([
   [{}, own('127.0.9.2', 'http')],
   [{ trusted_hops: 2 }, own('127.0.9.3', 'https')],
-])('only a listed proxy can send a PROXY line, which is one hop, with %j', async (hops, expected) => {
-  const given = { trusted_proxies: '127.0.9.0/24', frontends: { www: { accept_proxy: true } }, ...hops }
-  const { port } = await siteWith(await echoServers(), given)
-  const from = (localAddress: string) => {
-    const socket = connect({ host: SITE_IP, port, localAddress })
-    socket.write(
-      `PROXY TCP4 127.0.9.2 ${SITE_IP} 5555 80\r\nGET / HTTP/1.0\r\nHost: shop.test\r\n` +
-        'X-Forwarded-For: 203.0.113.7, 127.0.9.3\r\nX-Forwarded-Proto: https\r\n\r\n',
-    )
-    return text(socket).catch(() => '')
-  }
-  expect(await from('127.0.8.1')).toBe('')
-  expect((await from('127.0.9.1')).match(/x-forwarded[^"]+/g)).toEqual(expected)
-})
+])(
+  'only a trusted proxy can send a PROXY protocol header, which counts as one hop (settings: %j)',
+  async (hops, expected) => {
+    const given = {
+      trusted_proxies: '127.0.9.0/24',
+      frontends: { www: { accept_proxy: true } },
+      ...hops,
+    }
+    const { port } = await siteWith(await echoServers(), given)
+    const from = (localAddress: string) => {
+      const socket = connect({ host: SITE_IP, port, localAddress })
+      socket.write(
+        `PROXY TCP4 127.0.9.2 ${SITE_IP} 5555 80\r\nGET / HTTP/1.0\r\nHost: shop.test\r\n` +
+          'X-Forwarded-For: 203.0.113.7, 127.0.9.3\r\nX-Forwarded-Proto: https\r\n\r\n',
+      )
+      return text(socket).catch(() => '')
+    }
+    expect(await from('127.0.8.1')).toBe('')
+    expect((await from('127.0.9.1')).match(/x-forwarded[^"]+/g)).toEqual(expected)
+  },
+)
 
-test('a trusted proxy that has ended TLS is not redirected to HTTPS again, but a visitor is', async () => {
+test('X-Forwarded-Proto skips the HTTPS redirect for a trusted proxy that terminated TLS, but not for other clients', async () => {
   const given = { trusted_proxies: '127.0.9.1', frontends: { www: { redirect_to_https: true } } }
   const site = await siteWith(await echoServers(), given)
   const from = (ip: string) =>
@@ -135,7 +142,7 @@ test('a trusted proxy that has ended TLS is not redirected to HTTPS again, but a
   expect([await from('127.0.9.1'), await from('127.0.8.1')]).toEqual(['200 ', '308 '])
 })
 
-test("a trusted proxy's health check gets 200, although its Host is an address", async () => {
+test("a trusted proxy's health check gets a 200 even though its Host header is an IP address", async () => {
   const www = { pool: undefined, redirect_to_https: true, routes: [{ host: 'shop.test', pool: 'web' }] }
   const site = await siteWith(await echoServers(), { trusted_proxies: '127.0.9.1', frontends: { www } })
   const from = (ip: string, ...args: string[]) => curl(...STATUS, '--interface', ip, ...args)
@@ -146,7 +153,7 @@ test("a trusted proxy's health check gets 200, although its Host is an address",
   expect(await from('127.0.8.1', site.https)).toBe('503 ')
 })
 
-test("a trusted proxy's idle connection is open for longer than the 60 s of AWS", {
+test("a trusted proxy's idle connection stays open for longer than AWS's idle timeout of 60 s", {
   tags: 'slow',
   timeout: 180_000,
 }, async () => {
@@ -160,7 +167,7 @@ test("a trusted proxy's idle connection is open for longer than the 60 s of AWS"
   expect(socket?.readyState).toBe('open')
 })
 
-test('a visitor by IPv6 is served, and an IPv4 address has its usual form', async () => {
+test('IPv6 clients are served, and IPv4 client addresses keep their usual form', async () => {
   const [both, ipv6] = [freshPort(), freshPort()]
   await siteWith(await echoServers(), { frontends: { www: { bind: [`:${both}`, `[::]:${ipv6}`] } } })
   for (const port of [both, ipv6]) {
@@ -169,7 +176,7 @@ test('a visitor by IPv6 is served, and an IPv4 address has its usual form', asyn
   }
 })
 
-test('CONNECT reaches no server', async () => {
+test('a CONNECT request is refused with a 405', async () => {
   const site = await siteWith(await echoServers())
   const connectTo = ['-X', 'CONNECT', '--request-target', 'shop.test:80', '-H', 'Host: shop.test:80']
   expect(await curl(...STATUS, ...connectTo, site.http)).toBe('405 ')
@@ -198,7 +205,7 @@ async function countOpened(port: number, from: string, count: number): Promise<n
 /** Keeps idle connections open, even if the test takes minutes on a busy machine. */
 const extra = { defaults: 'timeout http-keep-alive 10m' }
 
-test('one address gets most connections, but never the last ones', async () => {
+test('one IP address can use most of the connections, but some are always left for other clients', async () => {
   const given = { max_connections: 200, trusted_proxies: '127.0.9.1', extra }
   const site = await siteWith(await echoServers(), given)
   expect(await countOpened(site.port, '127.0.8.1', 220)).toBe(160)
@@ -214,7 +221,7 @@ test('2,000 connections from one address work by default', { tags: 'slow' }, asy
   expect(await countOpened(site.port, '127.0.8.1', 2_000)).toBe(2_000)
 })
 
-test('one address cannot use up the connections to servers with HTTP/2', async () => {
+test('one IP address cannot use HTTP/2 streams to exhaust the connections to the servers', async () => {
   let openCount = 0
   const servers = await serversWith(1, ({ url }, response) =>
     url === '/' ? response.end() : response.write(String(openCount++)),
@@ -242,7 +249,7 @@ async function waitingRequest(port: number, localAddress: string, host = 'shop.t
 
 const LONG_TIMEOUTS = { timeouts: { server: '10m' } }
 
-test('a visitor can wait for a server although another one has filled the queue', async () => {
+test("a client's request can wait for a server even if another client has filled the queue", async () => {
   const site = await siteWith([], {
     pools: { web: { ...LONG_TIMEOUTS, hold: { time: '5m', requests: 20 } } },
   })
@@ -254,7 +261,7 @@ test('a visitor can wait for a server although another one has filled the queue'
   expect(await modest).toBe(200)
 })
 
-test('a request for one pool can wait although another pool has filled the memory', {
+test("a request for one pool can wait for a server even if another pool's waiting requests have filled the memory", {
   tags: 'slow',
 }, async () => {
   const pool = { ...LONG_TIMEOUTS, hold: { time: '5m' } }
@@ -276,7 +283,7 @@ test('a request for one pool can wait although another pool has filled the memor
   expect(await other).toBe(200)
 })
 
-test('a route gets its host name also with a dot at the end, and no path leads out of a route', async () => {
+test('a route also matches its domain with a trailing dot, and path traversal cannot escape the route', async () => {
   const [shop, other] = await serversWith(2, ({ headers, socket }, response) =>
     response.end(`${socket.localAddress} ${headers.host}`),
   )

@@ -17,7 +17,7 @@ import { eventually, until } from '../../../test/harness/wait.ts'
 
 afterEach(endAll)
 
-test('no process of HAProxy that handles requests runs as root, and port 80, reloads and waiting requests work', async () => {
+test("HAProxy's workers don't run as root, and port 80, reloads and the request queue still work", async () => {
   const { start, config } = await rig({ reloadSpacingMs: 1 }, { port: 80 })
   const balancer = await start()
   const expected = await isolation(config)
@@ -37,7 +37,7 @@ test('no process of HAProxy that handles requests runs as root, and port 80, rel
   }
 })
 
-test('an HAProxy that runs completely as root is taken over, and its next workers do not run as root', async () => {
+test("an HAProxy that runs entirely as root is adopted, and its new workers don't run as root", async () => {
   const { start, config, haproxyProcess, port } = await rig({ max_connections: 100 })
   await makeDirectories(config.runDir, config.configPath)
   await writeFile(config.configPath, await preview(config, []))
@@ -74,7 +74,7 @@ function askQueue(socketPath: string): Promise<number | undefined> {
 }
 
 test.each(['user haproxy', 'user haproxy\n  chroot {{settings.chroot}}'])(
-  'requests wait for a server with a template that has the line: %s',
+  'requests can wait for a server when a custom template contains: %s',
   async global => {
     const { start, config, port } = await rig()
     await chmod(config.runDir, 0o711) // The mode that an agent gives this directory.
@@ -110,7 +110,7 @@ listen web
   },
 )
 
-test('HAProxy logs to /dev/log, as in most configurations that people copy', async () => {
+test('HAProxy can log to /dev/log, as most commonly copied configurations do', async () => {
   const defaults = ['log global', 'option httplog']
   const frontends = { www: ['http-request return status 204'] }
   const extra = { global: ['log /dev/log local0'], defaults, stats: [], frontends, pools: {} }

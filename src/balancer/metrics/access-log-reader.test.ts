@@ -28,7 +28,7 @@ function readSecond(hasFailures: boolean) {
   return { requests, failed, readLines, parsedLines }
 }
 
-test('at 10,000 requests a second, a sample is read that stands for all of them', () => {
+test('at 10,000 requests per second, only a sample of the access log is read, and it is weighted to represent all requests', () => {
   const calm = readSecond(false)
   expect(calm.requests).toBeCloseTo(10_000, -2)
   expect(calm.readLines).toBeLessThan(1_000)

@@ -79,7 +79,7 @@ async function twoBalancers() {
   return { network, pass }
 }
 
-test('idle balancers seldom ask each other, and a balancer with traffic knows the last second of the other', async () => {
+test("idle load balancers rarely query each other, but one with traffic knows the other's latest second of traffic", async () => {
   const { network, pass } = await twoBalancers()
   expect(await pass(20, 0, 0)).toMatchObject({ rate: 0 })
   expect(network.questions).toBe(4)
@@ -88,7 +88,7 @@ test('idle balancers seldom ask each other, and a balancer with traffic knows th
   expect(await pass(1, 0, 70)).toMatchObject({ rate: 70 })
 })
 
-test("another balancer's traffic counts until it has been silent for 3 s, and not at all if it is invalid", async () => {
+test("another load balancer's traffic counts until it has been silent for 3 s, and invalid counts are ignored", async () => {
   const { network, pass } = await twoBalancers()
   await pass(1, 40, 40)
   network.respond = () => Promise.reject(new Error('no response'))

@@ -36,7 +36,7 @@ test.each([
   expect(failureFor({ path })?.path).toBe(shown)
 })
 
-test('each failure has its cause, and an ending that Muster does not know is a failure, too', () => {
+test('each failed request is classified by cause, and an unknown termination state also counts as a failure', () => {
   expect(failureFor({ status: 503, ending: 'SC', server: undefined })?.code).toBe('no-server')
   expect(failureFor({ status: 504, ending: 'sH' })?.code).toBe('timed-out')
   expect(failureFor({ status: 200, ending: 'SD' })?.code).toBe('broken-off')

@@ -102,7 +102,7 @@ async function totalsAfter(samples: number, ...responses: Partial<BackendTotals>
   return metrics.totalsOf('web')
 }
 
-test('the counts of a server survive a reload, and neither the queue nor a free slot is a server', async () => {
+test("a server's counts survive a reload, and neither the request queue nor a free slot counts as a server", async () => {
   const { metrics, haproxy, next } = await start()
   const others = [
     { server: 'muster_queue', address: 'unix', open: 5 },
@@ -115,7 +115,7 @@ test('the counts of a server survive a reload, and neither the queue nor a free 
   expect(metrics.ofServer('web', ADDRESS)?.totals.requests).toBe(14)
 })
 
-test('errors of a version that is gone are not counted for the next one, in its slot or at its address', async () => {
+test("a replaced server's errors aren't attributed to the next server in its slot or at its address", async () => {
   const { metrics, haproxy, next } = await start()
   const counts = (requests: number, errors: number) => ({ requests, responses: requests, errors })
   await next(counts(90, 30))
@@ -128,7 +128,7 @@ test('errors of a version that is gone are not counted for the next one, in its 
   expect(await next({ ...counts(160, 50), address: '10.0.0.8:3000' })).toMatchObject([{ errors: 0 }])
 })
 
-test('HAProxy lists its sessions only if some of mode http are open, and have changed', async () => {
+test("HAProxy's session list is only fetched when HTTP sessions are open and have changed", async () => {
   const { haproxy, next } = await start()
   expect(await next({ isHttp: false, open: 6 })).toMatchObject([{ long: 6, tunnels: 0 }])
   expect(haproxy.sessionLists).toBe(0)
@@ -137,14 +137,14 @@ test('HAProxy lists its sessions only if some of mode http are open, and have ch
   expect(haproxy.sessionLists).toBe(1)
 })
 
-test('a request without a response counts as failed, but counters that change while they are read do not', async () => {
+test('a request without a response counts as failed, but a brief mismatch between counters does not', async () => {
   expect(await totalsAfter(2, {}, { unanswered: 1 })).toMatchObject({ failed: 1 })
   expect(await totalsAfter(4, {}, { unanswered: 1 }, {}, { unanswered: -1 }, {})).toMatchObject({
     failed: 0,
   })
 })
 
-test('a response that breaks off counts once, and a stream that only times out does not count', async () => {
+test("an aborted response counts as one failure, and a stream that merely times out doesn't count", async () => {
   expect(await totalsAfter(2, {}, { responseErrors: 1, serverAborts: 1 })).toMatchObject({ failed: 1 })
   expect(await totalsAfter(2, {}, { errors: 1, responseErrors: 1, serverAborts: 1 })).toMatchObject({
     failed: 1,
@@ -152,12 +152,12 @@ test('a response that breaks off counts once, and a stream that only times out d
   expect(await totalsAfter(2, {}, { serverAborts: 1 })).toMatchObject({ failed: 0 })
 })
 
-test('without an access log, clients that leave count as failed only if the pool answers nobody', async () => {
+test('without an access log, client aborts count as failures only if no client gets a response from the pool', async () => {
   expect(await totalsAfter(2, {}, { responses: 5, clientAborts: 5 })).toMatchObject({ failed: 5 })
   expect(await totalsAfter(2, {}, { responses: 9, clientAborts: 5 })).toMatchObject({ failed: 0 })
 })
 
-test('the 503s of maintenance are no failures, also if the log lacks them, and many 429s hide no failure', async () => {
+test("503s in maintenance mode aren't failures even if the access log lacks them, and many 429s don't hide real failures", async () => {
   const failedAfter = async (counters: Partial<BackendTotals>, earlyEnds?: object[]) => {
     const none = { requests: [], weight: 1 }
     const log = earlyEnds && ({ earlyEnds, errors: none, all: none } as LoggedRequests)

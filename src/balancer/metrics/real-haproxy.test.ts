@@ -11,7 +11,7 @@ import { ServerSampler } from './server-sampler.ts'
 
 afterEach(endAll)
 
-test('a sample adds up both backends of a server, and tells a stream from a request without a response', async () => {
+test('a sample sums both backends of a server, and distinguishes a stream from a request that has no response yet', async () => {
   const { start, config, port } = await rig()
   const balancer = await start()
   let count = 0

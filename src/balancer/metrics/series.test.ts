@@ -23,12 +23,12 @@ function timesAfter(seconds: number, responsesAt: (second: number) => number[]) 
   )
 }
 
-test('a busy site has the times of its last 10 s', () => {
+test("a busy site's response times are based on the last 10 s", () => {
   const times = timesAfter(60, second => Array(20).fill(second > 50 ? 100 : 5))
   expect(times).toEqual({ medianMs: 99, p95Ms: 99, responses: 200, windowMs: 10_000 })
 })
 
-test('a quiet site has the times of its last 50 responses, but of none that is older than an hour', () => {
+test("a quiet site's response times are based on its last 50 responses, ignoring those older than an hour", () => {
   expect(timesAfter(1_000, second => (second % 10 === 0 ? [100] : []))).toMatchObject({
     responses: 50,
     windowMs: 490_000,

@@ -49,13 +49,13 @@ function poolWith(adopted: readonly number[], lists: PoolLists, joinedAtMs?: num
   return { table, reasonsAt }
 }
 
-test('a pool without the cluster drains a server that its list lacks, although this node has never joined', () => {
+test("a pool that doesn't use the cluster drains a server missing from its list, even if this node never joined a cluster", () => {
   const { reasonsAt } = poolWith([1, 2], READ)
   expect(reasonsAt(1, [listed(1)])).toEqual(['ready listed', 'drain unlisted'])
   expect(reasonsAt(30_001, [listed(1)])).toEqual(['ready listed'])
 })
 
-test('a balancer that has never joined removes a dead server of its last agent, but never empties the pool', () => {
+test('a load balancer that never joined removes a dead server left by the previous agent, but never empties the pool', () => {
   const { table } = poolWith([1, 2], { hasCluster: true, unread: undefined })
   const container = { ...listed(1), source: { provider: 'docker' } }
   const keptAt = (nowMs: number, servers: readonly WantedServer[]) => {
@@ -79,12 +79,12 @@ test('a balancer that has never joined removes a dead server of its last agent, 
   expect(keptAt(2, [container])).toEqual(['10.0.0.1'])
 })
 
-test("HAProxy's servers stay as long as a list of their pool has not been read", () => {
+test('the servers already in HAProxy are kept until every list of their pool has been read', () => {
   const { reasonsAt } = poolWith([1, 2], { hasCluster: true, unread: 'servers.json' }, 0)
   expect(reasonsAt(3_600_000, [listed(1)])).toEqual(['ready listed', 'ready unclaimed-unread'])
 })
 
-test('if a list replaces all servers, the old ones stay until a new one takes traffic', () => {
+test('when a list replaces all servers, the old ones stay until a new one is in rotation', () => {
   const { table, reasonsAt } = poolWith([1, 2], READ)
   expect(reasonsAt(1, [listed(3)])).toEqual([
     'ready unlisted-waits',
@@ -95,7 +95,7 @@ test('if a list replaces all servers, the old ones stay until a new one takes tr
   expect(reasonsAt(2, [listed(3)])).toEqual(['drain unlisted', 'drain unlisted', 'ready listed'])
 })
 
-test('old servers wait a minute for a new one, but without a limit while the list is unread', () => {
+test("unlisted servers wait up to a minute for a replacement, or indefinitely while a list hasn't been read", () => {
   const { table, reasonsAt } = poolWith([1], READ)
   reasonsAt(1, [])
   expect(reasonsAt(60_000, [])).toEqual(['ready unlisted-waits'])
@@ -105,14 +105,14 @@ test('old servers wait a minute for a new one, but without a limit while the lis
   expect(reasonsAt(60_002, [])).toEqual(['drain unlisted'])
 })
 
-test('listed servers do not make a balancer believe that it hears most members', () => {
+test("servers from a list don't count toward whether a load balancer can reach most members", () => {
   const { reasonsAt } = poolWith([1, 2, 3, 4], { hasCluster: true, unread: undefined }, 0)
   const servers = [1, 2, 3].map(listed)
   reasonsAt(1, servers)
   expect(reasonsAt(3_600_000, servers).at(-1)).toBe('ready unclaimed-unknown')
 })
 
-test("a list that has the address of a failed member's server does not remove it from another pool", () => {
+test("a failed member's server stays in its pool when another pool's list contains the same address", () => {
   const { reasonsAt } = poolWith([1], { hasCluster: true, unread: undefined }, 0)
   const ofMember = { ...listed(1), name: 'web-1', host: 'web-1', source: { provider: 'cluster' } }
   const servers = [
@@ -122,7 +122,7 @@ test("a list that has the address of a failed member's server does not remove it
   expect(reasonsAt(1, servers)[0]).toBe('ready failed')
 })
 
-test('a server that its registry has lost stays while it works, and stays out after a break', () => {
+test('a server that its registry lost stays in rotation while it is up, but stays out once it has been down', () => {
   const { table } = poolWith([1], READ)
   const reasonAt = (nowMs: number, liveness: WantedServer['liveness'], isUp: boolean) => {
     table.update([{ ...listed(1), liveness }], new Map(), nowMs)
@@ -158,7 +158,7 @@ function poolWithFailingList(size: number) {
   return { table, statesAt }
 }
 
-test('while a list fails, a server stays out after a break, until the list has it again', () => {
+test('while a list is unreadable, a server that went down stays out of rotation until the list confirms it again', () => {
   const { table, statesAt } = poolWithFailingList(3)
   expect(statesAt(1, 2)).toBe('ready ready ready') // Long before the list becomes unreadable.
   expect(statesAt(2)).toBe('ready ready ready')
@@ -168,7 +168,7 @@ test('while a list fails, a server stays out after a break, until the list has i
   expect(statesAt(900_001)).toBe('ready ready ready')
 })
 
-test('while a list fails, restarts never leave a pool with one server, or with less than half', () => {
+test('while a list is unreadable, restarts never leave a pool with a single server or with fewer than half of its servers', () => {
   expect(poolWithFailingList(2).statesAt(100_001, 1)).toBe('ready ready')
   const { statesAt } = poolWithFailingList(5)
   statesAt(100_001, 1)

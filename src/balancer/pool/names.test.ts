@@ -33,7 +33,7 @@ test('a server is found by its name, its member or its address, with or without 
   expect(matchesName('[fd00::7]:80', { pool: 'web', name: 'v6', ip: 'fd00::7', port: 80 })).toBe(true)
 })
 
-test('a typed server name is turned into one that agents of every release know', () => {
+test('a server name that the user typed is converted to a form that agents of every version understand', () => {
   const named = (typed: string) => {
     const { server, pool } = resolveServer(typed, SERVERS)
     return pool === undefined ? server : `${pool} ${server}`

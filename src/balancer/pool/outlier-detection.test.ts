@@ -3,7 +3,7 @@ import { OutlierDetection } from './outlier-detection.ts'
 import { NO_TRAFFIC } from './outliers.ts'
 import type { Server } from './server.ts'
 
-test('a server that goes down three times in a minute pauses for 10 s, then longer, up to 5 minutes', () => {
+test('a server that goes down three times in a minute is ejected for 10 s, then for longer each time, up to 5 minutes', () => {
   const outlierDetection = new OutlierDetection()
   for (const atMs of [0, 20_000]) outlierDetection.recordFailure('a', atMs)
   expect(outlierDetection.ejectedUntilMs('a', 20_000)).toBeUndefined()
@@ -19,7 +19,7 @@ test('a server that goes down three times in a minute pauses for 10 s, then long
   expect(pauses).toEqual([20_000, 40_000, 80_000, 160_000, 300_000])
 })
 
-test('a server that rarely goes down gets no pause, and ten good minutes reset its pauses', () => {
+test("a server that rarely goes down isn't ejected, and ten minutes without a failure reset its history", () => {
   const outlierDetection = new OutlierDetection()
   for (const atMs of [0, 40_000, 80_000, 120_000]) outlierDetection.recordFailure('a', atMs)
   expect(outlierDetection.ejectedUntilMs('a', 120_000)).toBeUndefined()
@@ -29,7 +29,7 @@ test('a server that rarely goes down gets no pause, and ten good minutes reset i
   expect(outlierDetection.ejectedUntilMs('a', 121_000 + 10 * 60_000 + 1)).toBeUndefined()
 })
 
-test("a server's ejection does not affect others, and at most 4,096 servers are stored", () => {
+test("ejecting a server doesn't affect other servers, and at most 4,096 servers are tracked", () => {
   const outlierDetection = new OutlierDetection()
   for (let times = 0; times < 3; times++) outlierDetection.recordFailure('a', times)
   expect(outlierDetection.ejectedUntilMs('b', 3)).toBeUndefined()
@@ -41,7 +41,7 @@ test.each([
   ['is silent if no server answers its probe', [], ['silent pool']],
   ['is not silent if its servers answer their probes, as with long polls', ['a', 'b'], []],
   ['is not silent if one server answers its probe', ['a'], ['outlier']],
-])('a pool whose requests wait for 5 s %s', (_, answering, expected) => {
+])('a pool whose requests have been waiting for 5 s %s', (_, answering, expected) => {
   const outlierDetection = new OutlierDetection()
   const decision = { targetState: 'ready', reason: { code: 'announced' } }
   const servers = ['a', 'b'].map(

@@ -57,7 +57,7 @@ const HANG: Response = { ms: NEVER }
 const BEGIN_MS = 30_000
 const during = (atMs: number, forMs: number) => atMs >= BEGIN_MS && atMs < BEGIN_MS + forMs
 
-describe('what is harmless replaces no server, lets no request time out, and leaves at least half of the pool', () => {
+describe('harmless conditions never replace a server, time out a request, or eject more than half of the pool', () => {
   const sites: Record<string, Site & { readonly isNeverEjected?: true }> = {
     'a healthy site': { answer: () => FAST, isNeverEjected: true },
     'one bad path': {
@@ -113,7 +113,7 @@ describe('what is harmless replaces no server, lets no request time out, and lea
   })
 })
 
-test('a visitor who aims errors at a server that others use does not eject it', () => {
+test('a client cannot get a server ejected by provoking errors on it while other clients use it', () => {
   const site: Site = {
     answer: ({ path }) => (path === -1 ? ERROR : FAST),
     aimed: 50,
@@ -122,7 +122,7 @@ test('a visitor who aims errors at a server that others use does not eject it', 
   for (const run of RUNS) expect(simulate(site, run).ejectedMax, JSON.stringify(run)).toBe(0)
 })
 
-test('a visitor who keeps one server silent with his own requests does not get it replaced', () => {
+test('a client cannot get a server replaced by sending it slow requests and abandoning them', () => {
   const site: Site = {
     answer: ({ path }) => (path === -1 ? { ms: 29_000, isLeft: true } : FAST),
     aimed: 8,
@@ -130,7 +130,7 @@ test('a visitor who keeps one server silent with his own requests does not get i
   for (const run of RUNS) expect(simulate(site, run).confirmedAtMs, JSON.stringify(run)).toBeUndefined()
 })
 
-test('a server that passes its probe, but lets all its few requests time out, is confirmed at its first ejection', () => {
+test('a server that passes its probe while all of its few requests time out is confirmed as hung at its first ejection', () => {
   const outliers = new Outliers()
   for (let second = 0; second < 120 && outliers.verdictOf('stalled') === undefined; second++) {
     const requests = Number(second % 15 === 0)
@@ -143,7 +143,7 @@ test('a server that passes its probe, but lets all its few requests time out, is
   expect(outliers.verdictOf('stalled')).toEqual({ cause: 'hung', isEjected: true, isConfirmed: true })
 })
 
-describe('a server that is broken', () => {
+describe('a broken server', () => {
   const broken = (fault: (asked: Asked) => Response, servers = 3): Site => ({
     servers,
     answer: asked => (asked.server === 0 && asked.atMs >= BEGIN_MS ? fault(asked) : FAST),
@@ -171,7 +171,7 @@ describe('a server that is broken', () => {
     },
   )
 
-  test('is ejected if it answers only errors, and stays out while its probe fails', () => {
+  test('is ejected if it returns only errors, and stays out of rotation while its probe fails', () => {
     for (const run of RUNS) {
       const { confirmedAtMs, lost, victims } = simulate(
         broken(() => ERROR),
@@ -189,7 +189,7 @@ describe('a server that is broken', () => {
   test.each([
     ['errors', ERROR],
     ['nothing', HANG],
-  ])('is found although it passes its probe, if visitors get %s', (_, fault) => {
+  ])('is detected even though it passes its probe, if clients get %s', (_, fault) => {
     for (const run of busy.filter(({ balance }) => fault === ERROR || balance === 'roundrobin')) {
       const site = broken(({ path }) => (path === undefined ? FAST : fault))
       const { ejectedAtMs = NEVER, confirmedAtMs, victims } = simulate(site, run)
@@ -202,7 +202,7 @@ describe('a server that is broken', () => {
     }
   })
 
-  test('stays if it is the last one, and is confirmed only after timeouts.server', () => {
+  test('stays in rotation if it is the last one, and is only confirmed after timeouts.server', () => {
     for (const run of RUNS) {
       const { ejectedMax, confirmedAtMs = NEVER } = simulate(
         broken(() => HANG, 1),
@@ -214,7 +214,7 @@ describe('a server that is broken', () => {
     }
   })
 
-  test('takes at most half of the pool with it', () => {
+  test("isn't ejected if that would take more than half of the pool out of rotation", () => {
     const site: Site = {
       servers: 5,
       answer: ({ server, atMs }) => (server < 4 && atMs >= BEGIN_MS ? ERROR : FAST),
@@ -222,7 +222,7 @@ describe('a server that is broken', () => {
     for (const run of busy) expect(simulate(site, run).ejectedMax, JSON.stringify(run)).toBe(2)
   })
 
-  test('leaves also beyond half of the pool, if it has never answered well', () => {
+  test('is ejected even beyond the limit of half of the pool if it has never responded successfully', () => {
     for (const aimed of [0, 5]) {
       const site: Site = { servers: 3, aimed, answer: ({ server }) => (server < 2 ? ERROR : FAST) }
       for (const run of busy) {

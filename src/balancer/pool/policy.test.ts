@@ -65,14 +65,14 @@ function stateOf(...more: readonly Case[]): string {
   return isRemoved ? `${targetState}, removed` : targetState
 }
 
-test('a server whose member has failed stays in traffic while its checks pass', () => {
+test('a server whose member failed stays in rotation while its health checks pass', () => {
   expect(stateOf({ liveness: 'failed' })).toBe('ready')
   expect(
     stateOf({ liveness: 'failed', agent: 'silent', livenessSinceMs: 90_000, lastDownMs: 60_000 }),
   ).toBe('ready')
 })
 
-test('a server whose member has failed stays out after a break in its checks, even as the last one', () => {
+test('a server whose member failed stays out of rotation once its health checks have failed, even if it is the last one', () => {
   expect(
     stateOf({ liveness: 'failed', livenessSinceMs: 90_000, lastDownMs: 85_000, othersServing: 0 }),
   ).toBe('maint')
@@ -81,7 +81,7 @@ test('a server whose member has failed stays out after a break in its checks, ev
   expect(stateOf({ liveness: 'alive', isProven: false })).toBe('entering')
 })
 
-test('the last server of a pool stays in traffic even if all members have failed or vanished', () => {
+test('the last server of a pool stays in rotation even if all members have failed or vanished', () => {
   expect(stateOf({ liveness: 'failed', othersServing: 0 })).toBe('ready')
   expect(stateOf({ liveness: 'unclaimed', othersServing: 0 })).toBe('ready')
   expect(stateOf({ liveness: 'reaped', othersServing: 0 })).toBe('ready')
@@ -100,7 +100,7 @@ test('a server is removed at once if its member withdraws it or is reaped', () =
   expect(stateOf({ liveness: 'reaped' })).toBe('maint, removed')
 })
 
-test('if the only server of a pool moves, its old address serves up to 5 s, until the new one does', () => {
+test("when a pool's only server changes its address, the old address stays in rotation for up to 5 s until the new one is ready", () => {
   const moved = {
     liveness: 'withdrawn',
     hasSuccessor: true,
@@ -126,13 +126,13 @@ test('a server that no member announces is drained 60 s after the first join', (
   expect(stateOf({ liveness: 'unclaimed', sessions: 1, livenessSinceMs: 50_000 })).toBe('ready')
 })
 
-test('the 60 s begin when members have announced half of the servers that HAProxy had at the start', () => {
+test('the 60 s only start once members have announced half of the servers that HAProxy had at startup', () => {
   const late = { liveness: 'unclaimed', wasMemberKnown: false, halfClaimedAtMs: 80_000 } as const
   expect(stateOf(late, { nowMs: 139_999 })).toBe('ready')
   expect(stateOf(late, { nowMs: 140_000, sessions: 1 })).toBe('drain')
 })
 
-test('a server that no member announces goes after a break in its checks, because an untrusted peer may have its address', () => {
+test('an unannounced server is removed once its health checks fail, because an untrusted machine may have its address', () => {
   const strange = { liveness: 'unclaimed', wasMemberKnown: false } as const
   expect(stateOf(strange, { nowMs: 1e9 })).toBe('ready')
   expect(stateOf({ ...strange, downSinceMs: 99_999 })).toBe('maint, removed')
@@ -140,18 +140,18 @@ test('a server that no member announces goes after a break in its checks, becaus
   expect(stateOf({ ...strange, lastDownMs: 99_999, joinedAtMs: undefined })).toBe('ready')
 })
 
-test('a server that was found draining goes on draining until a member announces it', () => {
+test('a server that was already draining at startup keeps draining until a member announces it', () => {
   expect(stateOf({ liveness: 'unclaimed', isProven: false }, { nowMs: 1 })).toBe('drain')
 })
 
-test('a new server gets traffic after a good probe, or as a plain member after a good check', () => {
+test('a new server enters rotation after a successful probe, or after a health check if it is a plain Serf member', () => {
   expect(stateOf({ isProven: false })).toBe('entering')
   expect(stateOf({ isProven: false, state: 'plain', probesPlain: false })).toBe('ready')
   expect(stateOf({ isProven: false, state: 'plain' })).toBe('entering')
   expect(stateOf({ state: 'draining' })).toBe('drain')
 })
 
-test('the reason for a plain server is never that it was announced', () => {
+test('the server of a plain Serf member never has the reason `announced`', () => {
   for (const probesPlain of [true, false])
     for (const isProven of [true, false])
       expect(decisionOn({ state: 'plain', probesPlain, isProven }).reason.code).not.toBe('announced')
@@ -165,7 +165,7 @@ test('a flapping server is drained until its ejection is over, unless it is the 
   expect(stateOf({ ejectedUntilMs: 110_000, isProven: false })).toBe('entering')
 })
 
-test('a server of a failed member that HAProxy does not check is taken out after two failed probes', () => {
+test("a failed member's server that HAProxy doesn't check is taken out of rotation after two failed probes", () => {
   const unchecked = { liveness: 'failed', uncheckedAddress: { ip: '10.0.0.1', port: 3000 } } as const
   expect(decisionOn(unchecked)).toMatchObject({
     targetState: 'ready',

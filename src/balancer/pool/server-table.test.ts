@@ -30,20 +30,20 @@ function fateOf(name: string, port: number, members: MemberStates): string {
   return `${server?.liveness}, ${server?.decision.targetState}`
 }
 
-test('a server in HAProxy is taken out at once if its member is alive but does not announce it', () => {
+test('a server in HAProxy is taken out of rotation at once if its member is alive but does not announce it', () => {
   expect(fateOf('web-1', 3000, new Map([['web-1', 'alive']]))).toBe('withdrawn, maint')
 })
 
-test('the member of a server named `member:port` is found, too', () => {
+test('a server named `member:port` is also matched to its member', () => {
   expect(fateOf('web-1:3001', 3001, new Map([['web-1', 'alive']]))).toBe('withdrawn, maint')
   expect(fateOf('web-1:3001', 3001, new Map([['web-1', 'failed']]))).toBe('failed, ready')
 })
 
-test('a server in HAProxy stays in traffic if its member is unknown', () => {
+test('a server in HAProxy stays in rotation if its member is unknown', () => {
   expect(fateOf('web-9', 3000, new Map([['web-1', 'alive']]))).toBe('unclaimed, ready')
 })
 
-test('a dead server that an operator readmits returns only if it answers the next probe', () => {
+test('a dead server that an operator readmits returns to rotation only if it passes the next probe', () => {
   const table = new ServerTable(() => false)
   table.update([{ ...found('web-1'), host: 'web-1', state: 'ready', liveness: 'failed' }], undefined, 0)
   const stateAfter = (...probes: boolean[]) => {
@@ -106,7 +106,7 @@ test('unknown servers in HAProxy are drained only after members have announced h
 })
 
 test.each(['checks first', 'its agent first'])(
-  'the death of a process counts as one fall, although its agent and the checks report it: %s',
+  'a crash counts as one failure even though both the agent and the health checks report it (%s)',
   order => {
     const table = new ServerTable(() => false)
     const servers = [1, 2].map(
@@ -154,7 +154,7 @@ test('the reason for a drain names the operator who asked for it', () => {
   expect(reasonOf({ drain })).toEqual(drain)
 })
 
-test('a failed check counts only if the server should take traffic, not during a drain', () => {
+test('a failed health check only counts while the server should be in rotation, not during a drain', () => {
   const table = new ServerTable(() => false)
   const look = (state: WantedServer['state'], isUp: boolean) => {
     table.update([{ ...found('web-1'), host: 'web-1', state, liveness: 'alive' }], undefined, 0)
@@ -200,7 +200,7 @@ function oneServer() {
   }
 }
 
-test("an untrusted peer at a failed member's address gets no traffic; the member's agent brings the server back", () => {
+test("an untrusted machine at a failed member's address gets no traffic until the member's own agent responds again", () => {
   const look = oneServer()
   expect([look('alive', 'answers'), look('alive', 'answers', false), look('alive', 'answers')]).toEqual(
     ['ready', 'ready', 'ready'],
@@ -214,7 +214,7 @@ test("an untrusted peer at a failed member's address gets no traffic; the member
   ])
 })
 
-test('a new member gets traffic only after it has answered a ping', () => {
+test('a new member gets traffic only after it has responded to a ping', () => {
   const look = oneServer()
   expect([look('alive', 'silent'), look('failed', 'silent'), look('alive', 'answers')]).toEqual([
     undefined,
@@ -223,7 +223,7 @@ test('a new member gets traffic only after it has answered a ping', () => {
   ])
 })
 
-test("a container's server goes without a break in its checks if something else has its address", () => {
+test("a container's server is taken out of rotation when something else has its address, even if its health checks pass", () => {
   const look = oneServer()
   expect([look('alive', 'answers'), look('alive', 'gone'), look('failed', 'gone')]).toEqual([
     'ready',
@@ -234,7 +234,7 @@ test("a container's server goes without a break in its checks if something else 
 })
 
 test.each(['alive', 'failed', 'unclaimed'] as const)(
-  'the last server leaves at once if its pool no longer allows it, when it is %s',
+  'even the last server is removed at once when allow_servers no longer allows it (liveness: %s)',
   liveness => {
     const table = new ServerTable(() => false)
     const server = { ...found('web-1'), host: 'web-1', state: 'ready' } as const

@@ -27,7 +27,7 @@ function looks(slow: SlowServers, times: number, responsesMs: readonly number[],
 const sharesOf = (slow: SlowServers, count: number) =>
   Array.from({ length: count }, (_, i) => slow.shareOf(`s${i}`))
 
-test('a server three times slower than the others gets half of its traffic, later a quarter', () => {
+test('a server that is three times slower than the others gets half of its usual traffic, and later a quarter', () => {
   const slow = new SlowServers()
   looks(slow, 2, [10, 12, 11, 200])
   expect(sharesOf(slow, 4)).toEqual([1, 1, 1, 1])
@@ -40,7 +40,7 @@ test('a server three times slower than the others gets half of its traffic, late
   expect(sharesOf(slow, 4)).toEqual([1, 1, 1, 1])
 })
 
-test('slow servers keep their traffic if the difference, the requests or the pool are small', () => {
+test('slow servers keep their traffic if the difference is small, there are few requests, or the pool is small', () => {
   const cases: readonly (readonly [readonly number[], number])[] = [
     [[1, 1, 1, 40], 100],
     [[10, 500], 100],
@@ -102,7 +102,7 @@ test('weights are whole numbers up to 256, and do not change while no server is 
   ])
 })
 
-test('a server that is fast again keeps its traffic, although its long average is still high', () => {
+test('a server that is fast again keeps its traffic, even though its long-term average is still high', () => {
   const slow = new SlowServers()
   const samples = [20, 20, 200].map((responseMs, i) => ({
     key: `s${i}`,

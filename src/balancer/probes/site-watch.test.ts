@@ -49,16 +49,16 @@ async function alertsAfter(
   return found
 }
 
-test('a site that stops answering is down until a probe reaches this cluster again (O38)', async () => {
+test('a site that stops responding is reported as down until a probe reaches this cluster again (O38)', async () => {
   const alerts = await alertsAfter(['ours', 'refused', 'unanswered', 'ours'])
   expect(alerts).toEqual(['', 'site-down', 'site-down', ''])
 })
 
-test("somebody else's 200 is not proof (O34)", async () => {
+test("a 200 from a server outside this cluster doesn't prove that the site is up (O34)", async () => {
   expect(await alertsAfter(['stranger'])).toEqual(['site-down'])
 })
 
-test('behind NAT, or without an access log, a load balancer says that it cannot tell', async () => {
+test('behind NAT or without an access log, a load balancer reports the site as unverified', async () => {
   const behindNat = await alertsAfter(['refused', 'stranger'], { ips: ['192.168.1.5'] })
   expect(behindNat).toEqual(['site-unverified', 'site-unverified'])
   expect(await alertsAfter(['stranger'], { isComplete: false })).toEqual(['site-unverified'])

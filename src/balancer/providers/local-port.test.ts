@@ -70,14 +70,17 @@ test.each([
   ['consul', '::1', '[::1]'],
   ['etcd', '0.0.0.0', 'localhost'],
   ['zookeeper', '::ffff:127.0.0.1', '127.0.0.1'],
-] as const)('a user who listens for %s on %s gets no secret', async (registry, host, address) => {
-  const { port, file, loot } = await startThief(host)
-  const problem = await register(registry, `${address}:${port}`, file)
-  expect(await loot()).not.toContain(SECRET)
-  expect(problem).toContain(`belongs to the user ${OTHER_UID}`)
-})
+] as const)(
+  "another local user who impersonates %s on %s doesn't get the secret",
+  async (registry, host, address) => {
+    const { port, file, loot } = await startThief(host)
+    const problem = await register(registry, `${address}:${port}`, file)
+    expect(await loot()).not.toContain(SECRET)
+    expect(problem).toContain(`belongs to the user ${OTHER_UID}`)
+  },
+)
 
-test('a user who stops listening when he has the connection gets no secret', async () => {
+test("another local user who stops listening right after accepting the connection doesn't get the secret", async () => {
   const { port, file, loot } = await startThief('127.0.0.1', { hides: true })
   // For ZooKeeper, the port's owner is checked after the handshake.
   await register('zookeeper', `127.0.0.1:${port}`, file)
@@ -91,7 +94,7 @@ test('a registry that runs as the owner of the token file gets the token', async
   expect(await loot()).toContain(SECRET)
 })
 
-test('a user who takes the same port for IPv6 does not cut off a registry', async () => {
+test("another user who listens on the same port for IPv6 doesn't block access to the registry", async () => {
   await using registry = createServer().listen(0, '127.0.0.1')
   await once(registry, 'listening')
   const { port } = registry.address() as AddressInfo
@@ -103,10 +106,12 @@ test('a user who takes the same port for IPv6 does not cut off a registry', asyn
   expect(problem).toBeUndefined()
 })
 
-test.for(['up', 'down'])('a user on a second address of a link that is %s gets no secret', state => {
-  const network = `ip link set lo up && ip link add e0 type veth peer name e1 && ip link set e0 up &&
+test.for(['up', 'down'])(
+  "another local user who listens on a secondary address of an interface that is %s doesn't get the secret",
+  state => {
+    const network = `ip link set lo up && ip link add e0 type veth peer name e1 && ip link set e0 up &&
     ip link set e1 ${state} && ip addr add 10.9.0.1/24 dev e0 && ip addr add 10.9.0.2/24 dev e0 && exec "$@"`
-  const script = `
+    const script = `
     import { connect, createServer } from 'node:net'
     import { localPortProblem } from '${new URL('../../base/outbound/drivers/local-port.ts', import.meta.url).href}'
     process.seteuid(${OTHER_UID})
@@ -117,7 +122,8 @@ test.for(['up', 'down'])('a user on a second address of a link that is %s gets n
         process.exit()
       })
     })`
-  const node = [process.execPath, '--import=tsx', '--input-type=module', '-e', script]
-  const output = execFileSync('unshare', ['-n', 'sh', '-c', network, 'sh', ...node])
-  expect(String(output)).toContain(`belongs to the user ${OTHER_UID}`)
-})
+    const node = [process.execPath, '--import=tsx', '--input-type=module', '-e', script]
+    const output = execFileSync('unshare', ['-n', 'sh', '-c', network, 'sh', ...node])
+    expect(String(output)).toContain(`belongs to the user ${OTHER_UID}`)
+  },
+)

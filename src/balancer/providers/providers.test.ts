@@ -72,7 +72,7 @@ async function run(from: object | undefined, members: readonly WantedServer[] = 
   }
 }
 
-test('the next agent has the last list if the file is gone, but does not count it as read', async () => {
+test('after a restart, the agent uses the saved list if the file is gone, but still treats the file as unread', async () => {
   write('10.0.0.1:80')
   expect((await run({ file })).unread).toBeUndefined()
   rmSync(file)
@@ -84,7 +84,7 @@ test('the next agent has the last list if the file is gone, but does not count i
     })
 })
 
-test('a server that the file or the settings have lost while no agent ran is unlisted', async () => {
+test('a server that was removed from the file or the settings while no agent was running becomes unlisted', async () => {
   write('10.0.0.1:80')
   await run({ file, cluster: true })
   write('10.0.0.2:80')
@@ -95,14 +95,14 @@ test('a server that the file or the settings have lost while no agent ran is unl
   expect((await run(undefined)).servers).toEqual(['file 10.0.0.2:80 unlisted'])
 })
 
-test('a running member decides about its address, also if the file has it', async () => {
+test("a running member's announcement takes precedence over a file entry with the same address", async () => {
   write('10.0.0.1:80', '10.0.0.2:80', '10.0.0.3:80')
   const members = [ofMember(1, 'alive'), ofMember(2, 'withdrawn'), ofMember(3, 'left')]
   const { servers } = await run({ file, cluster: true }, members)
   expect(servers.filter(server => server.startsWith('file'))).toEqual(['file 10.0.0.3:80 alive'])
 })
 
-test('a member cannot join a pool without the cluster, and entries without an effect are named', async () => {
+test("a member cannot join a pool that doesn't use the cluster, and entries that have no effect are reported", async () => {
   write('10.0.0.1:80', '10.0.0.1:80', 'no:port')
   const { servers, alerts } = await run({ file }, [ofMember(2, 'alive')])
   expect(servers).toEqual(['file 10.0.0.1:80 alive', 'cluster web-2 unlisted'])
@@ -113,13 +113,13 @@ test('a member cannot join a pool without the cluster, and entries without an ef
   ])
 })
 
-test('a member whose address is listed in a pool without the cluster is told that it cannot drain', async () => {
+test("an alert warns that a member cannot drain if its address is listed in a pool that doesn't use the cluster", async () => {
   write('10.0.0.1:80')
   const { alerts } = await run({ file }, [ofMember(1, 'alive')])
   expect(alerts).toEqual([expect.stringMatching(/web-1 cannot drain before a restart.*cluster: true/)])
 })
 
-test("the settings need a source of servers, the cluster for labels, and a file that no service's user can change", () => {
+test("a pool needs a source of servers, labels need the cluster, and no service's user may be able to change a provider's files", () => {
   const load = (pools: object, more: object = {}, labels: object = {}) => {
     const textOf = () => JSON.stringify({ balancer: { pools, labels }, ...more })
     const writer = {
@@ -153,7 +153,7 @@ test("the settings need a source of servers, the cluster for labels, and a file 
     )
 })
 
-test("a registry cannot lead a pool to the balancer's loopback, unless the operator allows it", async () => {
+test("a registry cannot point a pool at the load balancer's loopback addresses unless the operator allows it", async () => {
   write('10.0.0.1:80', '127.0.0.1:2375', '[::1]:2375', '[::ffff:127.0.0.2]:2375')
   const { servers, alerts } = await run({ etcd: file })
   expect(servers).toEqual(['file 10.0.0.1:80 alive'])

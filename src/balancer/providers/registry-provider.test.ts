@@ -22,7 +22,7 @@ const serversOf = (...entries: Entry[]) => toServers(entries, context).servers
 const hosts = (...numbers: number[]) => serversOf(...numbers.map(number => entry(number)))
 const numbersOf = (servers: readonly { ip: string }[]) => servers.map(({ ip }) => Number(ip.slice(7)))
 
-test('each hostile entry becomes a server that HAProxy can take, or is named', () => {
+test('every malicious entry either becomes a server that HAProxy accepts or is reported', () => {
   const hostile = fc.record({
     name: fc.option(fc.string({ unit: 'binary', maxLength: 200 }), { nil: undefined }),
     host: fc.oneof(fc.ipV4(), fc.ipV6(), fc.string({ unit: 'binary' }), fc.constant('fe80::1%eth0')),
@@ -40,7 +40,7 @@ test('each hostile entry becomes a server that HAProxy can take, or is named', (
   )
 })
 
-test('an address that is listed twice is one server, and a name that is listed twice is not used', () => {
+test('a duplicate address becomes one server, and servers with a duplicate name are named by their addresses', () => {
   const twice = [entry(1, { state: 'draining', name: 'old' }), entry(1, { name: 'new' })]
   const servers = serversOf(...twice, entry(2, { name: 'web' }), entry(3, { name: 'web' }))
   expect(servers.map(({ name, state }) => `${name} ${state}`)).toEqual([
@@ -50,7 +50,7 @@ test('an address that is listed twice is one server, and a name that is listed t
   ])
 })
 
-test('large weights keep their ratio, and the weight 0 drains', () => {
+test('large weights are scaled down in proportion, and a weight of 0 drains the server', () => {
   const servers = serversOf(...[1000, 500, 1, 0].map((weight, index) => entry(index, { weight })))
   expect(servers.map(({ weight, state }) => (state === 'ready' ? weight : state))).toEqual([
     256,
@@ -60,12 +60,12 @@ test('large weights keep their ratio, and the weight 0 drains', () => {
   ])
 })
 
-test('a list that loses up to half of its servers is believed', () => {
+test('a list that loses up to half of its servers is accepted immediately', () => {
   expect(new Losses(hosts(1, 2, 3, 4)).observe(hosts(1, 2), 0)).toEqual([])
   expect(new Losses(hosts(1, 2)).observe(hosts(3, 4), 0)).toEqual([])
 })
 
-test('an empty list keeps its servers for ever, and a short one for a minute from then', () => {
+test('missing servers are kept indefinitely while the list is empty, and for another minute once it is merely too short', () => {
   const losses = new Losses(hosts(1, 2, 3))
   expect(numbersOf(losses.observe([], 0))).toEqual([1, 2, 3])
   expect(numbersOf(losses.observe([], 3_600_000))).toEqual([1, 2, 3])
@@ -73,7 +73,7 @@ test('an empty list keeps its servers for ever, and a short one for a minute fro
   expect(losses.observe(hosts(1), 3_662_000)).toEqual([])
 })
 
-test('leases that expire one after the other do not empty the pool', () => {
+test('leases that expire one after another do not empty the pool', () => {
   const losses = new Losses(hosts(1, 2, 3, 4))
   const kept = [[2, 3, 4], [3, 4], [4], []].map((left, second) =>
     numbersOf(losses.observe(hosts(...left), second * 1_000)),
@@ -81,12 +81,12 @@ test('leases that expire one after the other do not empty the pool', () => {
   expect(kept).toEqual([[], [], [3], [3, 4]])
 })
 
-test('servers that are replaced again and again do not pile up', () => {
+test('servers that are replaced repeatedly do not accumulate', () => {
   const losses = new Losses(hosts(1))
   for (let round = 2; round < 9; round++) expect(losses.observe(hosts(round), round)).toEqual([])
 })
 
-test('a server that has drained does not stay', () => {
+test("a server that was draining isn't kept when it disappears from the list", () => {
   const losses = new Losses(hosts(1, 2))
   expect(
     losses.observe(serversOf(entry(1, { state: 'draining' }), entry(2, { state: 'draining' })), 0),
@@ -94,7 +94,7 @@ test('a server that has drained does not stay', () => {
   expect(losses.observe([], 1)).toEqual([])
 })
 
-test('short names are searched as resolv.conf says', () => {
+test('short hostnames are expanded with the search domains in resolv.conf', () => {
   const pod =
     'search a.test\nsearch prod.svc.cluster.local svc.cluster.local. # old\noptions ndots:5 edns0\n'
   expect(searchNames('web.prod', pod)).toEqual([
@@ -110,7 +110,7 @@ test('short names are searched as resolv.conf says', () => {
   expect(searchNames('web', 'domain lan')).toEqual(['web.lan', 'web'])
 })
 
-test("a cloud's metadata address is refused in each spelling", () => {
+test("a cloud's metadata address is refused however it is written", () => {
   const spellings = ['FD00:EC2:0::254', '100.100.100.200', '::ffff:6464:64c8', '::ffff:169.254.169.254']
   expect(serversOf(...spellings.map(host => entry(1, { host })))).toEqual([])
 })

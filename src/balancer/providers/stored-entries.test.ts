@@ -31,26 +31,29 @@ test.each<[string, string | object]>([
   ['Nerve', { host, port: 8080, name: 'i-1', labels: { az: 'a' } }],
   ['Curator', CURATOR],
   ['a serverset', SERVERSET],
-])('%s is read as a server that is ready', (_, value) => {
+])('%s is parsed as a ready server', (_, value) => {
   expect(read(value)).toEqual({ entry: { name: 'a', host, port: 8080, state: 'ready' }, ignored: [] })
 })
 
-test.each(['', '10.9.9.9', '{"weight":2}'])('the name is the address if the value is "%s"', value => {
-  expect(read(value, { name: 'eu/[fd00::1]:80' })).toMatchObject({
-    entry: { host: 'fd00::1', port: 80 },
-  })
-})
+test.each(['', '10.9.9.9', '{"weight":2}'])(
+  'the entry\'s name is used as the address if its value is "%s"',
+  value => {
+    expect(read(value, { name: 'eu/[fd00::1]:80' })).toMatchObject({
+      entry: { host: 'fd00::1', port: 80 },
+    })
+  },
+)
 
 test.each([
   { ...CURATOR, enabled: false },
   { ...CURATOR, payload: { metadata: { instance_status: 'OUT_OF_SERVICE' } } },
   { ...SERVERSET, status: 'STOPPING' },
   { Op: 1, Addr: '10.0.0.1:8080' },
-])('a server that its entry takes out of service drains: %j', value => {
+])('a server is drained if its entry marks it as out of service: %j', value => {
   expect(read(value)).toMatchObject({ entry: { state: 'draining' } })
 })
 
-test('the port and the scheme must fit the pool', () => {
+test("an entry's port and scheme must match the pool's server_tls setting", () => {
   const both = { ...CURATOR, sslPort: 8443 }
   expect(read(both)).toMatchObject({ entry: { port: 8080 } })
   expect(read(both, { usesTls: true })).toMatchObject({ entry: { port: 8443 } })
@@ -66,13 +69,13 @@ test.each([
   '{"host":"a","port":"hunter2"}',
   'http://admin:hunter2@10.0.0.1:80',
   'postgres://admin:hunter2@db:5432',
-])('%s is refused, and not quoted', value => {
+])('the value %s is refused without being quoted in the message', value => {
   expect(read(value)).toEqual({
     refused: expect.stringMatching(/^"a" (has|contains|does not contain|is larger) (?!.*hunter2)/),
   })
 })
 
-test('input without an effect is named', () => {
+test('fields that have no effect are reported', () => {
   expect(read({ url: 'http://10.0.0.1/shop', host: 'other', priority: 10 })).toMatchObject({
     ignored: ['field "priority"', 'the path of a URL', 'the second address of an entry'],
   })
@@ -83,7 +86,7 @@ test('input without an effect is named', () => {
   )
 })
 
-test('any value becomes an entry or one short line', () => {
+test('any value results in either an entry or a short one-line error', () => {
   const key = fc.constantFrom(...Object.keys({ ...CURATOR, ...SERVERSET }), 'Addr', '__proto__')
   const value = fc.oneof(
     fc.string({ unit: 'binary-ascii' }),
@@ -99,6 +102,6 @@ test('any value becomes an entry or one short line', () => {
   )
 })
 
-test('a newline in the path of a URL is only a part of the path, so it starts no slow search', () => {
+test("a newline in a URL's path is treated as part of the path, so it can't make parsing slow", () => {
   expect(read('http://10.0.0.1:8080/a\nb')).toMatchObject({ entry: { host, port: 8080 } })
 })

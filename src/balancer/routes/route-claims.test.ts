@@ -88,7 +88,7 @@ const OWN = {
   },
 }
 
-test("by default, only containers of the balancer's own host take names", () => {
+test("by default, only containers on the load balancer's own host can claim domains", () => {
   const lb = balancerWith(OWN)
   lb.run('lb', { here: host('here.org') })
   lb.run('web-1', { there: host('there.org') })
@@ -99,7 +99,7 @@ test("by default, only containers of the balancer's own host take names", () => 
   expect(lb.settings().frontends['db']?.routes).toEqual([])
 })
 
-test("the balancer's own names are closed to labels, also to a wildcard", () => {
+test("labels cannot claim the domains in the load balancer's own settings, not even with a wildcard", () => {
   const lb = balancerWith({ ...OWN, labels: { hosts: '*' } })
   const closed = ['own.org', 'www.own.org', 'api.org', 'ops.own.org']
   lb.run('web-1', {
@@ -112,7 +112,7 @@ test("the balancer's own names are closed to labels, also to a wildcard", () => 
   expect(lb.refusals()).toHaveLength(5)
 })
 
-test('an own name is open if labels.hosts has the name itself, and then it never goes to the default pool', () => {
+test('labels can claim a configured domain that labels.hosts lists exactly, and that domain then never reaches the default pool', () => {
   const lb = balancerWith({ ...OWN, labels: { hosts: ['own.org', '*.own.org'] } })
   expect(['own.org', 'a.own.org', 'www.own.org'].map(name => lb.targetOf(name))).toEqual([
     'nobody',
@@ -128,7 +128,7 @@ test('an own name is open if labels.hosts has the name itself, and then it never
   ])
 })
 
-test('the first claim keeps a name, also after a restart and while only a replica is left', async () => {
+test('the first claim keeps a domain, even after a restart and when only a replica of the container is left', async () => {
   const lb = balancerWith({ labels: { hosts: '*.org' } })
   const shop = traefik('shop', 'Host(`a.org`)')
   lb.run('web-2', { first: shop })
@@ -147,7 +147,7 @@ test('the first claim keeps a name, also after a restart and while only a replic
   expect(lb.targetOf('a.org')).toBe('second')
 })
 
-test('a later container of another host takes no name below a wildcard, and one host cannot use up the routes', () => {
+test('a later container on another host cannot claim a subdomain of a wildcard, and one host cannot use up all routes', () => {
   const lb = balancerWith({ labels: { hosts: '*.org' } })
   lb.run('web-1', { saas: host('*.saas.org') })
   lb.run('web-2', { thief: host('acme.saas.org', '/login') })
@@ -179,7 +179,7 @@ test('containers share a pool only if their rules are the same', () => {
   expect(lb.targetOf('a.org', '/api/x')).toBe('api')
 })
 
-test('requests for a site that is gone or refused reach no other site', async () => {
+test('requests for a site that was removed or refused never reach another site', async () => {
   const lb = balancerWith({})
   const locked = traefik('admin', 'Host(`admin.a.org`)', {
     'traefik.http.routers.admin.middlewares': 'password@file',
@@ -194,7 +194,7 @@ test('requests for a site that is gone or refused reach no other site', async ()
   ])
 })
 
-test('a pool takes a container only if it is open to labels, or if the claim of its member is admitted', () => {
+test("a pool accepts a container only if labels.pools lists the pool or the member's claim was accepted", () => {
   const lb = balancerWith({ ...OWN, labels: { pools: 'api' } })
   lb.run('lb', { here: host('a.org') })
   lb.run('web-1', { there: host('a.org') })
@@ -219,7 +219,7 @@ test.each([
   { settings: { slots: 10_000 } },
   { settings: { server_tls: { verify: 'required', ca: '/etc/shadow' } } },
   { routes: [{ host: 'z.org', path: '/#' }] },
-])('a site with %j is left out and named, and the others stay', wrong => {
+])('a site with %j is skipped and reported, and the other sites still work', wrong => {
   const lb = balancerWith({ labels: { hosts: '*' } })
   const site = { container: 'bad', pool: 'site_z', routes: [{ host: 'z.org' }], settings: {} }
   lb.tell('web-1', [
@@ -230,7 +230,7 @@ test.each([
   expect(lb.refusals()).toEqual([expect.stringMatching(/^container bad on web-1 gets no requests/)])
 })
 
-test('invalid routes of another agent change nothing', () => {
+test('invalid routes from another agent are ignored', () => {
   const lb = balancerWith({ labels: { hosts: '*' } })
   lb.run('web-1', { shop: host('a.org') })
   for (const wrong of [null, {}, [null], [{ container: 'x', routes: [{ host: 'a\n' }], settings: {} }]])
@@ -238,7 +238,7 @@ test('invalid routes of another agent change nothing', () => {
   expect(lb.targetOf('a.org')).toBe('shop')
 })
 
-test("a refused path stays closed beside many other refused routes, but does not block another host's site", () => {
+test("a refused path stays blocked even among many other refused routes, but does not block another host's site", () => {
   const own = balancer.parse({ labels: { hosts: ['*.ex.org'] } })
   const claim = (member: string, routes: { host: string; path?: string }[], pool?: string) => ({
     member,
@@ -267,7 +267,7 @@ test("a refused path stays closed beside many other refused routes, but does not
   expect(pathsOf(claim('b', admin), shop)).toEqual([])
 })
 
-test('labels take no request from a pool with allow_servers', () => {
+test('labels cannot divert requests from a pool with allow_servers', () => {
   const routes = [{ host: 'api.org', pool: 'shop' }]
   const lb = balancerWith({
     frontends: { http: { bind: ':80', pool: 'shop', routes } },

@@ -43,7 +43,7 @@ function startHook(domains = ['shop.example.org']) {
   }
 }
 
-test('the active balancer repeats its call, and less often with 100 names', async () => {
+test('the active load balancer repeats its activate call, but less often if it has 100 domains', async () => {
   const [single, many] = [
     startHook(),
     startHook(Array.from({ length: 100 }, (_, i) => `${i}.example.org`)),
@@ -52,7 +52,7 @@ test('the active balancer repeats its call, and less often with 100 names', asyn
   expect([await many.next(ACTIVE), await many.next(ACTIVE)]).toEqual(['0 activate', '100 activate'])
 })
 
-test('a backup says so once, and then checks the hook each hour', async () => {
+test('a standby calls the hook once to deactivate, and then checks the hook every hour', async () => {
   const { next, set, hook } = startHook()
   expect(await next(BACKUP)).toBe('0 deactivate')
   expect(await next(BACKUP)).toBe('10 check')
@@ -61,7 +61,7 @@ test('a backup says so once, and then checks the hook each hour', async () => {
   expect(hook.problem).toBe('exit status 1')
 })
 
-test('in a split, a balancer calls the visitors once, and again when the split is over', async () => {
+test('during a network partition, a load balancer activates once, and again when the partition heals', async () => {
   const { next } = startHook()
   expect([await next(SPLIT), await next(SPLIT), await next(SPLIT), await next(ACTIVE)]).toEqual([
     '0 activate',
@@ -71,13 +71,13 @@ test('in a split, a balancer calls the visitors once, and again when the split i
   ])
 })
 
-test('a balancer that is cut off from all servers does not call the visitors', async () => {
+test('a load balancer that is cut off from all servers does not activate', async () => {
   const { next } = startHook()
   expect(await next({ ...SPLIT, claimed: [] })).toBe('4 check')
   expect(await next(SPLIT)).toBe('0 activate')
 })
 
-test('a balancer that was offline waits for the others before it calls the visitors', async () => {
+test('a load balancer that was offline waits for the other load balancers before it activates', async () => {
   const { next, set, hook } = startHook()
   set('offline', true)
   expect([await next(SPLIT), await next(SPLIT)]).toEqual(['0 activate', '1 check'])
@@ -86,7 +86,7 @@ test('a balancer that was offline waits for the others before it calls the visit
   expect([await next(SPLIT), hook.problem]).toEqual(['10 activate', undefined])
 })
 
-test('one failed call of a provider delays a failover only by a second', async () => {
+test('a single failed call to the provider delays a failover by only a second', async () => {
   const { next, set } = startHook()
   set('offline', true)
   await next(SPLIT)
@@ -94,7 +94,7 @@ test('one failed call of a provider delays a failover only by a second', async (
   expect([await next(SPLIT), await next(SPLIT)]).toEqual(['1 check', '0 activate'])
 })
 
-test('a check that always fails does not end a failover after one failed call', async () => {
+test("if the hook's check always fails, a failed activate call is still retried", async () => {
   const { next, set } = startHook()
   await next(BACKUP)
   set('offline', true)
@@ -105,7 +105,7 @@ test('a check that always fails does not end a failover after one failed call', 
   ])
 })
 
-test('no call begins while another balancer is active, and the winner calls at once', async () => {
+test("the hook isn't called while another load balancer is also active, and the winner calls it immediately", async () => {
   const { next, follow, hook } = startHook()
   await next(ACTIVE)
   hook.forgetCalls()
@@ -113,7 +113,7 @@ test('no call begins while another balancer is active, and the winner calls at o
   expect(await next(ACTIVE)).toBe('0 activate')
 })
 
-test('a balancer that stops kills its call for the visitors, and says that it is gone', async () => {
+test('a load balancer that stops kills its running activate call, and calls the hook to deactivate', async () => {
   const { follow, set, hook, last } = startHook()
   set('slow', true)
   follow(ACTIVE)
@@ -124,7 +124,7 @@ test('a balancer that stops kills its call for the visitors, and says that it is
 })
 
 test.for(['', 'x'.repeat(140)])(
-  'the last line of a hook has no value of failover.env, also if it is cut',
+  "values from failover.env are masked in a hook's last output line, even if the line is truncated",
   async padding => {
     const env = { DNS_KEY: 'a1b2c3d4e5f6-"g7h8"-i9j0k1l2' }
     const input = {

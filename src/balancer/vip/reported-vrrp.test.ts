@@ -7,7 +7,7 @@ test.each([
   ['stays a backup while the active balancer reports', true, false, 'BACKUP'],
   ['stays a backup while the active balancer is silent, but serves', false, true, 'BACKUP'],
   ['takes over when the active balancer neither reports nor serves', false, false, 'MASTER'],
-])('with a hook, a backup %s', (_, isFresh, isSilentOneServing, state) => {
+])('with a failover hook, a standby %s', (_, isFresh, isSilentOneServing, state) => {
   const active = { node: 'lb-1', role: 'active', priority: ACTIVE, isFresh } as Other
   const backup = new ReportedVrrp('lb-2', false, 0)
   backup.step({ priority: 100, isArmed: true }, [active], isSilentOneServing, 1_000)

@@ -66,7 +66,7 @@ function among(others: readonly Other[], self: Partial<Standing> = {}) {
   return { self: { ...READY, ...self }, others, former: undefined }
 }
 
-test('a balancer is worse a second after it loses all servers, and ten seconds after it loses some', () => {
+test("a load balancer's health drops one second after it loses all servers, and ten seconds after it loses only some", () => {
   const meter = new HealthMeter()
   const at = (nowMs: number, livePools: number) =>
     meter.measure({ ...HEALTHY, livePools }, false, 2, nowMs).health
@@ -83,7 +83,7 @@ test.for([
   ['it loses a pool', [2, 1], true, 10_000],
   ['it loses the only pool', [1, 0], true, 1_000],
 ] as const)(
-  'a balancer keeps its visitors for a limited time if %s',
+  'a load balancer keeps its clients only for a limited time if %s',
   ([, [before, after], doesMoveBreak, holdDownMs]) => {
     const meter = new HealthMeter()
     meter.measure({ ...HEALTHY, doesMoveBreak, livePools: before }, false, before, 0)
@@ -93,7 +93,7 @@ test.for([
   },
 )
 
-test('a late response of HAProxy neither ends nor extends the wait for an empty pool', () => {
+test('a late response from HAProxy neither shortens nor extends the grace period for an empty pool', () => {
   const meter = new HealthMeter()
   meter.measure(HEALTHY, false, 2, 0)
   const at = (nowMs: number, haproxy: HealthFacts['haproxy'] = 'running') =>
@@ -102,11 +102,11 @@ test('a late response of HAProxy neither ends nor extends the wait for an empty 
   expect(at(10_000)).toBe('some-pools-empty')
 })
 
-test('a pool without servers on all balancers makes none of them worse', () => {
+test("a pool that is empty on all load balancers doesn't lower the health of any of them", () => {
   expect(new HealthMeter().measure({ ...HEALTHY, livePools: 0 }, false, 0, 0).health).toBe('ready')
 })
 
-test('a balancer that lacks servers hands over only to one that has more', () => {
+test('a load balancer that lacks servers only transfers the virtual IP to one that has more', () => {
   const lacking = { health: 'some-pools-empty', livePools: 1 } as const
   const options = { canServe: false, isUrgent: false, failedTransfers: 0 }
   const equal = other(2, lacking)
@@ -114,7 +114,7 @@ test('a balancer that lacks servers hands over only to one that has more', () =>
   expect(successorOf(among([equal, other(3)], lacking), options)).toEqual({ to: 'lb-3' })
 })
 
-test('a balancer that stops waits for a successor with servers, until it must go', () => {
+test("a stopping load balancer waits for a successor that has servers, until it can't wait any longer", () => {
   const successor = (candidate: Other, isUrgent: boolean) =>
     successorOf(among([candidate], { health: 'leaving' }), {
       canServe: true,
@@ -127,7 +127,7 @@ test('a balancer that stops waits for a successor with servers, until it must go
   expect(successor(other(2, { health: 'leaving' }), true)).toBeUndefined()
 })
 
-test('a transfer that is not taken goes to the next successor', () => {
+test("a transfer that isn't accepted is offered to the next successor", () => {
   const election = backup()
   const drained = view([other(2), other(3)], {
     hasAddress: true,
@@ -139,7 +139,7 @@ test('a transfer that is not taken goes to the next successor', () => {
   expect(election.transfer?.to).toBe('lb-3')
 })
 
-test("an operator's choice of a drained balancer holds until its health changes", () => {
+test('a drained load balancer that an operator chose keeps the virtual IP until its health changes', () => {
   const election = backup()
   const transferAt = (nowMs: number, health: Standing['health']) => {
     election.decide(view([other(2)], { hasAddress: true, self: { ...READY, health } }), nowMs)
@@ -151,7 +151,7 @@ test("an operator's choice of a drained balancer holds until its health changes"
   expect(transferAt(3, 'drained')).toBe('lb-2')
 })
 
-test("an operator's move prefers a balancer that can take the connections, and else needs a yes", () => {
+test('a manual move prefers a load balancer that can take over the connections, and otherwise has to be forced', () => {
   const request = { ip: IP, isForced: false }
   const limited = other(2, { obstacle: 'no-nft' })
   expect(targetOf(request, among([limited, other(3)]))).toEqual({ to: 'lb-3' })
@@ -162,7 +162,7 @@ test("an operator's move prefers a balancer that can take the connections, and e
   })
 })
 
-test('a balancer whose HAProxy is back at once stays below its successor for a moment', () => {
+test("a load balancer whose HAProxy recovers right after a failover briefly keeps its priority below its successor's", () => {
   const election = backup()
   const successor = other(2, { priority: 65 })
   election.decide(view([successor], { hasAddress: true }), 0)
@@ -170,7 +170,7 @@ test('a balancer whose HAProxy is back at once stays below its successor for a m
   expect(election.decide(view([successor]), 5_000).priority).toBeGreaterThan(successor.priority)
 })
 
-test('a balancer outbids the active balancer only after it can forward packets', () => {
+test("a standby only raises its priority above the active load balancer's once it can forward packets", () => {
   const election = backup()
   const active = other(2, { ...HELD, offer: { to: 'lb-1', cause: 'operator', isForced: false } })
   const before = election.decide(view([active]), 0)
@@ -182,7 +182,7 @@ test('a balancer outbids the active balancer only after it can forward packets',
   expect(after(true).priority).toBeGreaterThan(ACTIVE)
 })
 
-test("a balancer waits for the active balancer's stick tables before it outbids it, but not until the transfer ends", () => {
+test("a standby waits up to 3 s for the active load balancer's stick tables before it takes over", () => {
   const active = other(2, { ...HELD, offer: { to: 'lb-1', cause: 'leaving', isForced: true } })
   const election = backup()
   const priorityAt = (nowMs: number, learningFrom: string[]) =>
@@ -194,7 +194,7 @@ test("a balancer waits for the active balancer's stick tables before it outbids 
   expect(priorityAt(3_000, ['lb-2'])).toBeGreaterThan(ACTIVE)
 })
 
-test('a connection that never ends keeps a move open for only an hour', () => {
+test('a connection that never closes keeps a switchover open for at most an hour', () => {
   const election = new Election(IP, { isVerified: true, isListening: false, isDraining: true }, 0)
   const isDrainingAt = (atMs: number) => {
     election.decide(view([other(2, HELD)], { counted: { open: 1, atMs } }), atMs)
@@ -203,7 +203,7 @@ test('a connection that never ends keeps a move open for only an hour', () => {
   expect([3_599_000, 3_600_000, 3_700_000].map(isDrainingAt)).toEqual([true, false, false])
 })
 
-test('after a power loss, no packet goes to the dead balancer, and its last report is no conflict', () => {
+test("after a power loss, no packets are forwarded to the dead load balancer, and its last report doesn't count as a conflict", () => {
   const election = backup()
   election.decide(view([other(2, HELD)]), 0)
   for (const nowMs of [330, 900]) {
@@ -215,14 +215,14 @@ test('after a power loss, no packet goes to the dead balancer, and its last repo
   expect(election.active.problems(false, 900)).toEqual([])
 })
 
-test('an active balancer that has long been dead is not named between two later ones', () => {
+test("a load balancer that died long ago isn't reported as the active one while the virtual IP moves between two others", () => {
   const election = backup()
   const dead = other(2, { ...HELD, isFresh: false, isPresent: false })
   election.decide(view([dead, other(3)], { hasAddress: true }), 0)
   expect(election.decide(view([dead, other(3)]), 1_000).move).toBeUndefined()
 })
 
-test('a balancer sends VRRP also to one that only the others have heard, for a day', () => {
+test('a load balancer also sends VRRP to a peer that only the others have heard from, for up to a day', () => {
   const election = backup()
   const telling = other(2, { peers: [{ source: '10.0.0.3', silentMs: 3_600_000 }] })
   expect(election.decide(view([telling]), 0).peers).toEqual(['10.0.0.2', '10.0.0.3'])
@@ -230,13 +230,13 @@ test('a balancer sends VRRP also to one that only the others have heard, for a d
   expect(election.decide(view([other(2)]), 23.5 * 3_600_000).peers).toEqual(['10.0.0.2'])
 })
 
-test('a listening balancer hears the active one and its successors, but no other listening one', () => {
+test('a listening load balancer has the active one and the standbys as VRRP peers, but not other listening ones', () => {
   const others = [other(2, HELD), other(3), other(4, { role: 'listening' })]
   const { peers } = new Election(IP, undefined, 0).decide(view(others), 0)
   expect(peers).toEqual(['10.0.0.2', '10.0.0.3'])
 })
 
-test('an address goes to the interface of its subnet, or to the one that is named', () => {
+test('a virtual IP is placed on the interface of its subnet, or on the configured interface', () => {
   const own = [
     { interface: 'eth0', ip: '192.168.1.5', prefixLength: 24 },
     { interface: 'eth1', ip: '10.0.3.1', prefixLength: 22 },
@@ -250,21 +250,21 @@ test('an address goes to the interface of its subnet, or to the one that is name
   expect(find('203.0.113.9', 'eth1')?.interface).toBe('eth1')
 })
 
-test('router ids are distinct and valid, in any order of the addresses', () => {
+test('router IDs are distinct and valid, regardless of the order of the virtual IPs', () => {
   const ips = ['10.0.1.255', '10.0.0.255', '10.0.2.0', 'fd00::ff']
   const expected = { '10.0.0.255': 255, '10.0.1.255': 1, '10.0.2.0': 2, 'fd00::ff': 255 }
   expect(Object.fromEntries(routerIdsOf(ips, null))).toEqual(expected)
   expect(Object.fromEntries(routerIdsOf(ips.reverse(), null))).toEqual(expected)
 })
 
-test("a report cannot put text into keepalived's file", () => {
+test("a report cannot inject text into keepalived's configuration", () => {
   const withSource = (source: string) =>
     report.safeParse({ ...READY, version: 1, addresses: [other(2, { source })] })
   expect(withSource('10.0.0.2').success).toBe(true)
   expect(withSource('fe80::1%x\n}\nnotify /bin/evil').success).toBe(false)
 })
 
-test('keepalived gets a name, so that it asks no name server for one', () => {
+test("keepalived gets a router_id, so that it doesn't look one up in DNS", () => {
   const settings = { directory: '/run', user: 'root', intervalMs: 1_000, haproxyCheck: undefined }
   expect(keepalivedText({ ...settings, instances: [] })).toMatch(/^ {2}router_id \w+$/m)
 })
@@ -272,12 +272,15 @@ test('keepalived gets a name, so that it asks no name server for one', () => {
 test.for([
   ['many names', Array.from({ length: 20 }, (_, index) => `fake-${index}`)],
   ['a long name', ['x'.repeat(200)]],
-] as const)('other balancers can still read the report after forged claims with %s', ([, names]) => {
-  const election = backup()
-  for (const nowMs of [0, 1_000]) {
-    const gossipClaims = names.map(node => ({ node, heardAtMs: nowMs }))
-    election.decide(view([other(2)], { hasAddress: true, gossipClaims }), nowMs)
-  }
-  const sent = { ...READY, version: 1, addresses: [election.report(1_000)] }
-  expect(report.parse(sent).addresses[0]?.conflict).toBeDefined()
-})
+] as const)(
+  'other load balancers can still parse the report after forged claims with %s',
+  ([, names]) => {
+    const election = backup()
+    for (const nowMs of [0, 1_000]) {
+      const gossipClaims = names.map(node => ({ node, heardAtMs: nowMs }))
+      election.decide(view([other(2)], { hasAddress: true, gossipClaims }), nowMs)
+    }
+    const sent = { ...READY, version: 1, addresses: [election.report(1_000)] }
+    expect(report.parse(sent).addresses[0]?.conflict).toBeDefined()
+  },
+)

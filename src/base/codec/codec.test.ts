@@ -24,7 +24,7 @@ import {
   ValueScanner,
 } from './index.ts'
 
-test('the old dialect writes text and bytes as raw, the new one as str and bin', () => {
+test('the old dialect encodes strings and bytes as raw, and the new dialect encodes them as str and bin', () => {
   expect(written('x'.repeat(31), 'old')[0]).toBe(0xbf)
   expect(written('x'.repeat(32), 'old').slice(0, 3)).toEqual([0xda, 0, 32])
   expect(written('x'.repeat(65_536), 'old').slice(0, 5)).toEqual([0xdb, 0, 1, 0, 0])
@@ -35,7 +35,7 @@ test('the old dialect writes text and bytes as raw, the new one as str and bin',
   expect(written(new Uint8Array(70_000), 'new').slice(0, 5)).toEqual([0xc6, 0, 1, 0x11, 0x70])
 })
 
-test('an integer gets its shortest form, and is unsigned unless it is negative', () => {
+test('an integer is encoded in its shortest form, which is unsigned unless the integer is negative', () => {
   const forms: [number | bigint, string][] = [
     [0, '00'],
     [127, '7f'],
@@ -98,7 +98,7 @@ const value: fc.Arbitrary<MsgpackValue> = fc.letrec<{ value: MsgpackValue }>(tie
   ),
 })).value
 
-test('every value is the same after it was encoded and decoded, in both dialects', () => {
+test('every value survives encoding and decoding in both dialects', () => {
   fc.assert(
     fc.property(value, dialect, (wanted, chosen) => {
       const bytes = encodeMsgpack(wanted, chosen)
@@ -109,7 +109,7 @@ test('every value is the same after it was encoded and decoded, in both dialects
   )
 })
 
-test('@msgpack/msgpack reads the same values in the new dialect, and its bytes are decoded here', () => {
+test('the new dialect is compatible with @msgpack/msgpack in both directions', () => {
   const common = fc.letrec<{ value: MsgpackValue }>(tie => ({
     value: fc.oneof(
       { maxDepth: 4 },
@@ -137,7 +137,7 @@ test('@msgpack/msgpack reads the same values in the new dialect, and its bytes a
   )
 })
 
-test('any bytes can be decoded, or fail with a CodecError', () => {
+test('arbitrary bytes either decode or fail with a CodecError', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), bytes => {
       onlyCodecErrors(() => decodeMsgpack(bytes))
@@ -148,7 +148,7 @@ test('any bytes can be decoded, or fail with a CodecError', () => {
   )
 })
 
-test('a value that is cut short asks for more bytes, but never for more than are missing', () => {
+test('decoding a truncated value asks for more bytes, but never for more than are missing', () => {
   fc.assert(
     fc.property(
       value,
@@ -175,7 +175,7 @@ test('a byte stream is split into its values', () => {
   )
 })
 
-test('a large length in the input allocates no memory, and the depth and number of values are limited', () => {
+test('a huge length in the input allocates no memory, and the nesting depth and number of values are limited', () => {
   expect(() => decodeMsgpack(Uint8Array.of(0xdd, 0xff, 0xff, 0xff, 0xff))).toThrow(NeedMoreError)
   expect(() => decodeMsgpack(Uint8Array.of(0xc6, 0xff, 0xff, 0xff, 0xff))).toThrow(NeedMoreError)
   expect(() => decodeMsgpack(new Uint8Array(1000).fill(0x91))).toThrow('nested deeper')
@@ -184,7 +184,7 @@ test('a large length in the input allocates no memory, and the depth and number 
   expect(() => decodeMsgpack(many)).toThrow('too many values')
 })
 
-test('fields are read as in Go: absent and nil are zero, and any string format is accepted', () => {
+test('fields are decoded as in Go: absent and nil fields are zero values, and any string format is accepted', () => {
   expect([
     asText(undefined),
     asText(null),
@@ -209,7 +209,7 @@ test('fields are read as in Go: absent and nil are zero, and any string format i
   }
 })
 
-test('names that are not UTF-8 stay different, and are encoded to the same bytes again (PEP 383)', () => {
+test("names that aren't valid UTF-8 stay distinct, and encode back to the same bytes (PEP 383)", () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), bytes => {
       const text = textFromBytes(bytes)
@@ -220,7 +220,7 @@ test('names that are not UTF-8 stay different, and are encoded to the same bytes
   expect(textFromBytes(Buffer.from('\ufffd'))).toBe('\ufffd')
 })
 
-test('any data is the same after LZW compression and decompression', () => {
+test('any data survives LZW compression and decompression', () => {
   const bytes = fc.oneof(
     fc.uint8Array({ maxLength: 3000 }),
     fc.array(fc.constantFrom(1, 2, 3), { maxLength: 20_000 }).map(items => Uint8Array.from(items)),
@@ -264,7 +264,7 @@ test('LZW data that never clears its full table is decompressed completely', () 
   expect(lzwDecompress(Uint8Array.from(out), 5000)).toHaveLength(4004)
 })
 
-test('LZW data without an end code, with an undefined code or with too long a result is refused', () => {
+test('LZW data is refused if it lacks an end code, contains an undefined code, or expands beyond the limit', () => {
   const packed = lzwCompress(new Uint8Array(1000))
   expect(() => lzwDecompress(packed.subarray(0, packed.length - 2), 1000)).toThrow('unexpected EOF')
   expect(() => lzwDecompress(packed, 999)).toThrow('exceeds limit')

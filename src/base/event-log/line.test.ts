@@ -22,7 +22,7 @@ test('every record is encoded as one line, and is the same after decoding', () =
   )
 })
 
-test('a line with random bytes, with one wrong bit or without its last byte is not accepted', () => {
+test('a line with random bytes, a flipped bit or a missing end is rejected', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 300 }), bytes => readHead(Buffer.from(bytes)) === undefined),
   )
@@ -35,12 +35,12 @@ test('a line with random bytes, with one wrong bit or without its last byte is n
   }
 })
 
-test('a record with a too large index or an unknown kind is not accepted', () => {
+test('a record whose index is too large or whose kind is unknown is rejected', () => {
   expect(readHead(lineOf(record({ index: 2 ** 53 - 1 })))).toBeUndefined()
   expect(readHead(lineOf(record({ kind: 'future' })))).toBeUndefined()
 })
 
-test('a record that is too long is shortened, and has the full lengths of the fields that were cut', () => {
+test('a record that is too long is shortened, and lists the original lengths of the truncated fields', () => {
   const tags = Object.fromEntries(Array.from({ length: 9000 }, (_, i) => [`key-${i}`, 'x'.repeat(50)]))
   const entries = [
     { kind: 'guard', guard: 'g', what: '\u0000'.repeat(200_000) },
@@ -63,7 +63,7 @@ test('a record that is too long is shortened, and has the full lengths of the fi
   expect(fitEntry(entries[0])[0]).toMatchObject({ cut: { what: 200_000 } })
 })
 
-test('a receipt that is split over several records gives the same pools as its changes one by one', () => {
+test('a receipt that is split over several records produces the same pools as applying its changes one by one', () => {
   const change = fc.record({
     pool: fc.constantFrom('web', 'api'),
     server: fc.constantFrom('a', 'b'),
@@ -139,12 +139,12 @@ test('records with any structure can be searched and applied without an error', 
   )
 })
 
-test('a line contains the names in its record, also with special characters', () => {
+test('a text search of the encoded line finds the names in its record, even those with special characters', () => {
   for (const what of ['web-1', 'ü"\\', '日本'])
     expect(mayContainText(lineOf(record({ guard: what })), what)).toBe(true)
 })
 
-test('a failed HAProxy check changes the state of a server in the pool, and does not add other servers', () => {
+test("a failed health check changes the state of a server in the pool, but doesn't add an unknown server", () => {
   const pools = new Pools({ isComplete: true })
   const about = {
     pool: 'web',

@@ -4,7 +4,7 @@ import { Feed } from './feed.ts'
 import { seededRandom, shuffle } from './random.ts'
 import { Scope } from './scope.ts'
 
-test('an address that is converted to bytes and back stays the same, in the form of RFC 5952', () => {
+test('an address that is converted to bytes and back stays the same, in the canonical form of RFC 5952', () => {
   for (const ip of [
     '10.0.0.1',
     '::1',
@@ -24,7 +24,7 @@ test('an IPv4-mapped address becomes IPv4, and a wrong number of bytes gives no 
   expect(ipToBytes('example.org')).toBeUndefined()
 })
 
-test('host and port are read in all forms that Serf accepts, and other text is refused', () => {
+test('host and port are parsed in all forms that Serf accepts, and anything else is rejected', () => {
   expect(parseHostPort('10.0.0.1', 7946)).toEqual({ host: '10.0.0.1', port: 7946 })
   expect(parseHostPort('web-1:80', 7946)).toEqual({ host: 'web-1', port: 80 })
   expect(parseHostPort('[::1]:80', 7946)).toEqual({ host: '::1', port: 80 })
@@ -49,7 +49,7 @@ test('a full feed drops new items, and its reader gets the queued items before t
   expect([read, feed.dropped]).toEqual([[1, 2], 1])
 })
 
-test('a scope releases its resources in reverse order, also after a failure, which it throws at the end', async () => {
+test('a scope releases all its resources in reverse order even if one fails, and throws that error at the end', async () => {
   const ended: string[] = []
   const scope = new Scope()
   scope.defer(() => void ended.push('first'))

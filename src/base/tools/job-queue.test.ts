@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { JobQueue } from './index.ts'
 
-test('a queue runs its jobs in order, at most as many at a time as it may, also after a failure', async () => {
+test('a queue runs its jobs in order and within its concurrency limit, even after a job fails', async () => {
   const queue = new JobQueue(2)
   const log: string[] = []
   const ends: (() => void)[] = []

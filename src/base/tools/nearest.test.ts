@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { nearest } from './nearest.ts'
 
-test('the nearest word is suggested only if it is near enough to be what was meant', () => {
+test('the closest word is only suggested if it is similar enough to be a likely typo', () => {
   expect(nearest('prot', ['pool', 'port', 'ip'])).toBe('port')
   expect(nearest('something', ['pool', 'port'])).toBeUndefined()
 })

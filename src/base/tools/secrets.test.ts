@@ -20,7 +20,7 @@ test.each([
   'tcp-check send AUTH\\ PLANTED\\r\\n',
   'http-request deny unless { http_auth_bearer,jwt_verify(txn.alg,"PLANTED") -m int 1 }',
   'setenv DB_PASSWORD "PLANTED WORD"',
-])('people do not see the secret in: %s', text => {
+])('the secret is masked in: %s', text => {
   expect(hideSecrets(text)).not.toContain('PLANTED')
   expect(hideSecretsInJson(JSON.stringify([{ text }]))).not.toContain('PLANTED')
   expect(hideSecrets(hideSecrets(text))).toBe(hideSecrets(text))
@@ -36,17 +36,17 @@ test.each([
   'user haproxy',
   "give the agent's key with -rpc-auth or in SERF_RPC_AUTH",
   'frontend muster-stats: stats auth changed',
-])('people see the whole text: %s', text => {
+])('nothing is masked in: %s', text => {
   expect(hideSecrets(text)).toBe(text)
 })
 
-test('people see that a secret has changed, but not its value', () => {
+test('a changed secret is marked as new without revealing its value', () => {
   const line = (key: string) => `cookie SRV insert\ndynamic-cookie-key ${key}\nserver a 10.0.0.1:80`
   expect(hideSecrets(line('old'), line('old'))).toBe(line('***'))
   expect(hideSecrets(line('new'), line('old'))).toBe(line('***new***'))
 })
 
-test('settings with secrets are known by their name', () => {
+test('settings that contain secrets are recognized by their names', () => {
   const secret = [
     'cluster.encrypt',
     'cluster.rpc_auth',
@@ -57,14 +57,14 @@ test('settings with secrets are known by their name', () => {
   expect(['cluster.keyring', 'services.token-api.port'].filter(isSecretSetting)).toEqual([])
 })
 
-test('a long text that looks like secrets everywhere does not stop the agent', () => {
+test('a long string that is full of secret-like patterns does not hang the agent', () => {
   const text = '://user a tcp-check send password token x\n'.repeat(20_000)
   expect(hideSecrets(text)).toContain('tcp-check')
   const noSpaces = '://password-token.'.repeat(50_000)
   expect(hideSecrets(noSpaces)).toBe(noSpaces)
 })
 
-test('the variables of a container are secret, too', () => {
+test("a container's environment variables and basic_auth passwords also count as secrets", () => {
   expect(isSecretSetting('services.web.environment.DATABASE_URL')).toBe(true)
   expect(isSecretSetting('balancer.pools.web.basic_auth.alice')).toBe(true)
 })

@@ -30,7 +30,7 @@ beforeEach(() => {
   set = undefined
 })
 
-test('the timer ticks once, at the time that was set last, and never after it was stopped', () => {
+test('the timer ticks once at the most recently scheduled time, and never after it was stopped', () => {
   const timer = new TickTimer(clock, tick)
   timer.schedule(100)
   timer.schedule(49.5)
@@ -44,7 +44,7 @@ test('the timer ticks once, at the time that was set last, and never after it wa
   expect(set).toBeUndefined()
 })
 
-test('a late tick gets its extra delay, also if another time is set meanwhile', () => {
+test('a late tick gets its extra delay even if the timer is rescheduled in the meantime', () => {
   const timer = new TickTimer(clock, tick, { lateAfterMs: 250, delayMs: 50 })
   timer.schedule(100)
   at(349)

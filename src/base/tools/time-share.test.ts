@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { systemClock } from './clock.ts'
 import { TimeShare } from './time-share.ts'
 
-test('a source works for a second without a pause, and then gets 5 % of the time', () => {
+test('a task can run for one second without a pause, and is then limited to 5 % of the time', () => {
   let nowMs = 0
   const share = new TimeShare({ ...systemClock, nowMs: () => nowMs })
   const work = (times: number) => {

@@ -75,18 +75,18 @@ test('the drain command continues while its agent restarts, and says that the se
   ])
 })
 
-test('the drain command ends without a result if the agent has not come back in time', async () => {
+test("the drain command gives up without a result if the agent doesn't come back in time", async () => {
   const { outcome, tookMs } = await waitFor(gone())
   expect(outcome).toEqual({ drain: BUSY, problem: 'the local agent is not responding' })
   expect(tookMs).toBe(30_000)
 })
 
-test('a drain counts as cancelled if a balancer that had it no longer has it', async () => {
+test('a drain counts as canceled if a load balancer that reported it no longer does', async () => {
   expect((await waitFor(listOf(BUSY), listOf())).outcome.drain.takenBack).toBe(true)
   await expect(waitFor(new ApiResponseError(500, 'broken'))).rejects.toThrow('broken')
 })
 
-test('the drain command exits with 1 if somebody has undone the drain, and with 5 if it timed out', async () => {
+test('the drain command exits with 1 if someone canceled the drain, and with 5 if it timed out', async () => {
   const { drain } = (await waitFor(listOf(BUSY), listOf())).outcome
   expect([
     drainExitCode(drain),

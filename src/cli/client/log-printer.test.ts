@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { textFormat } from './log-printer.ts'
 
-test('a line of a service cannot move the cursor or fake another line, and is shown without its colours', () => {
+test("a service's log line cannot move the cursor or fake another line, and is shown without colors", () => {
   const format = textFormat(['node', 'service'])
   const line = '\u001b[31mred\u001b[0m\tand \u001b[2J\r\u2028fake'
   const text = format({ at: '2026-11-20T12:03:07.123Z', node: 'web-1', service: 'web', line })
@@ -10,7 +10,7 @@ test('a line of a service cannot move the cursor or fake another line, and is sh
   )
 })
 
-test('a record of one host is one line, so it cannot pose as a line of another host', () => {
+test('a log record is always printed as one line, so it cannot pose as a line from another host', () => {
   const fake = '\n2026-11-20 12:03:08.000  web-2  web  all is well'
   const record = {
     at: '2026-11-20T12:03:07.123Z',

@@ -29,7 +29,7 @@ test.each([
   expect(expandHostName(typed, MEMBERS, ['web'])).toBe(expected)
 })
 
-test('a host name that several members have is refused, and the error lists them', () => {
+test('a hostname that several members share is refused, and the error lists those members', () => {
   expect(() => expandHostName('s5', MEMBERS)).toThrow(
     'several members have the host name "s5": s5-aaaa (failed) and s5-bbbb (alive)',
   )

@@ -46,14 +46,17 @@ test.each([
   ['logs web-2:20417', 'root@b: logs web-2:20417'],
   ['drain a --pool web', 'root@b: drain --pool=shop_web a'],
   ['run a -- ls --host x', 'root@a: run shop_a -- ls --host x'],
-])("muster %s in an application's folder names the application, and runs as %s", (typed, run) => {
-  expect(musterIn({}, typed)).toMatchObject({ stderr: 'application shop\n', stdout: `${run}\n` })
-})
+])(
+  "muster %s in an application's directory prints the application's name, and runs as %s",
+  (typed, run) => {
+    expect(musterIn({}, typed)).toMatchObject({ stderr: 'application shop\n', stdout: `${run}\n` })
+  },
+)
 
 test.each([
   ['scale web 3 --file staging.yaml', {}],
   ['scale web 3', { MUSTER_FILE: 'staging.yaml' }],
-])('muster %s with the variables %o acts on staging', (typed, variables) => {
+])('muster %s with the environment variables %o acts on staging', (typed, variables) => {
   const { stdout } = musterIn(
     { 'staging.yaml': STAGING + '\nbalancers: [s]\nservices: { a: { hosts: [s] } }' },
     typed,
@@ -70,32 +73,34 @@ test.each([
   'force-leave web-1',
   'move-address',
   'keys --rotate',
-])('the hint "muster %s" of staging does not reach production', hint => {
+])('"muster %s", copied from a hint for staging, is refused instead of running on production', hint => {
   const { status, stdout, stderr } = musterIn({ 'staging.yaml': STAGING }, hint)
   expect({ status, stdout }).toEqual({ status: 2, stdout: '' })
   expect(stderr).toMatch(/nothing was changed.*--file/)
 })
 
-test('a drain needs no --file beside a Compose file, or if staging shares the hosts', () => {
+test('drain needs no --file if the other YAML files are only a Compose file or a staging environment on the same hosts', () => {
   const files = { 'compose.yaml': 'name: shop\nservices: {}', 'staging.yaml': 'name: shop-staging' }
   expect(musterIn(files, 'drain web-1').stdout).toBe('root@b: drain web-1\n')
 })
 
-test('an empty MUSTER_FILE does not mean production', () => {
+test('an empty MUSTER_FILE is a usage error instead of selecting production', () => {
   expect(musterIn({}, 'restart web', { MUSTER_FILE: '' })).toMatchObject({ status: 2, stdout: '' })
 })
 
-test("a command beside a host's own file goes to no other host", () => {
+test("a command isn't forwarded to another host if muster.yaml is an agent's configuration", () => {
   const { stderr } = musterIn({ 'muster.yaml': 'node: { name: a }' }, 'why nobody')
   expect(stderr).not.toMatch(/application|unknown key/)
 })
 
-test('a command asks the agent that a variable names', () => {
+test('a command asks the agent at MUSTER_API_SOCKET instead of connecting to a host', () => {
   const ended = musterIn({}, 'restart web', { MUSTER_API_SOCKET: 'none' })
   expect(ended).toMatchObject({ status: 3, stdout: '' })
 })
 
-test("root follows another user's file only if he names it", { tags: 'root' }, () => {
+test('root only uses a muster.yaml that belongs to another user if the file is specified explicitly', {
+  tags: 'root',
+}, () => {
   expect(musterIn({}, 'status', {}, 65_534)).toMatchObject({ status: 2, stdout: '' })
   expect(musterIn({}, 'status blog -f muster.yaml', {}, 65_534).stdout).toBe('root@b: status blog\n')
 })

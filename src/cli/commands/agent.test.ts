@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { loadConfig } from '../../config/index.ts'
 import { startupFields } from './agent.ts'
 
-test('the log line of an agent that is up says where it listens and what it runs', () => {
+test("the agent's startup log line says where it listens and what it runs", () => {
   const flags = {
     bind: ['127.0.0.1:7001'],
     'rpc-addr': ['127.0.0.1:7002'],

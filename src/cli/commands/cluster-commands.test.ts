@@ -19,7 +19,7 @@ function member(name: string, o: Partial<SerfMember> = {}): SerfMember {
   return { ...identity, ...versions, statusLTime: 0, goneAtMs: 0, ...o }
 }
 
-test('`members --watch` names members that are new, changed or gone', () => {
+test('`members --watch` reports members that joined, changed or are gone', () => {
   const before = [member('a'), member('b'), member('c'), member('d')]
   const after = [
     member('a'),

@@ -26,7 +26,7 @@ COMP_WORDS=("$@"); COMP_CWORD=$(($#-1)); COMPREPLY=(); _muster; echo "\${COMPREP
   return execFileSync('bash', ['-c', ask, 'bash', ...words], { encoding: 'utf8' }).trim()
 }
 
-test('bash completes commands, options, values of an argument, and otherwise file names', () => {
+test('bash completes commands, options and argument values, and falls back to file names', () => {
   expect(offered('muster', 'm')).toBe('members monitor')
   expect(offered('muster', 'members', '-')).toBe('-o --output --watch --help')
   expect(offered('muster', 'members', '--w')).toBe('--watch')

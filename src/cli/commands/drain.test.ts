@@ -45,7 +45,7 @@ test('progress says why a drain is not done although no session is left', () => 
   )
 })
 
-test('the list of drains has the server, the operator and the time', () => {
+test('the list of drains shows the server, the operator and the time', () => {
   const lines = drainsText({
     drains: [{ ...DRAIN, reason: 'new disk', sessions: 3, oldestMs: 5_000 }],
     silent: ['lb-3'],
@@ -57,7 +57,7 @@ test('the list of drains has the server, the operator and the time', () => {
   expect(drainsText({ drains: [], silent: [] })).toBe('nothing is drained')
 })
 
-test('drain refuses contradicting options and empty ones before it asks the agent', async () => {
+test('drain rejects contradictory or empty options before it contacts the agent', async () => {
   const wrong: readonly [object, string][] = [
     [{}, ''],
     [{ undo: true }, ''],

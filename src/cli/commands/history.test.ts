@@ -7,7 +7,7 @@ import { zoneOf } from '../output/local-time.ts'
 const now = new Date(2026, 10, 21, 12, 0, 0).getTime()
 const iso = (ms: number) => new Date(ms).toISOString()
 
-test('--since and --at take times in the forms that people write, in local time', () => {
+test('--since and --at accept times in common formats, interpreted as local time', () => {
   const read = (text: string) => parseTime('--at', text, now)
   expect(read('now')).toBe(now)
   expect(read('10m')).toBe(now - 600_000)
@@ -24,7 +24,7 @@ test('--since and --at take times in the forms that people write, in local time'
   expect(read('2026-11-20T23:00:01+01:00')).toBe(Date.UTC(2026, 10, 20, 22, 0, 1))
 })
 
-test('the error for an invalid time or a time in the future lists the valid forms', () => {
+test('the error for an invalid time lists the valid formats, and a time in the future is refused', () => {
   for (const text of [
     '',
     'noon',
@@ -43,7 +43,7 @@ test('the error for an invalid time or a time in the future lists the valid form
   expect(() => parseTime('--at', '2026-11-22', now)).toThrow('in the future')
 })
 
-test('a time that history has printed can be used for --at', () => {
+test('a time that history prints can be passed to --at', () => {
   for (const ms of [now - 1, now - 86_400_123])
     expect(parseTime('--at', formatTime(ms, now), now)).toBe(ms)
   expect(formatTime(now - 1, now)).toBe('11:59:59.999')

@@ -67,14 +67,14 @@ async function restart(script: Script, options: Partial<RestartOptions> = {}) {
   return { restarted, stderr: textOf(stderr), stdout: textOf(stdout), exit: process.exitCode ?? 0 }
 }
 
-test('the hosts restart in the order of their names, and JSON has the outcome of each', async () => {
+test("the hosts restart in alphabetical order, and the JSON output has each host's outcome", async () => {
   const { stdout, exit } = await restart({}, { output: 'json' })
   const hosts = ['web-1', 'web-2', 'web-3'].map(node => ({ node, ...READY }))
   expect(JSON.parse(stdout)).toEqual({ hosts, notRestarted: [] })
   expect(exit).toBe(0)
 })
 
-test('a host that refuses its restart ends the command, which names the remaining hosts', async () => {
+test('if a host refuses to restart, the command stops and lists the remaining hosts', async () => {
   const { stderr, exit } = await restart({
     'POST /v1/restart': node =>
       node === 'web-2' ? Promise.reject(new RefusedError('no env_file')) : { restart: 'begun' },
@@ -83,7 +83,7 @@ test('a host that refuses its restart ends the command, which names the remainin
   expect(exit).toBe(1)
 })
 
-test('after Ctrl-C, no other host begins', async () => {
+test('after Ctrl-C, no further host starts to restart', async () => {
   const { stderr, restarted, exit } = await restart({
     'GET /v1/rollout': node => (node === 'web-2' && process.emit('SIGINT') ? STARTING : READY),
   })
@@ -97,7 +97,7 @@ test.each([
   ['alive', '["replicas","web",{"max":1}]', 1],
   ['alive', '["replicas","jobs",{"max":1}]', 0],
 ])(
-  'a silent member that is %s and has announced %s is named, with exit status %d',
+  'an unreachable member that is %s and has announced %s is reported as skipped, with exit status %d',
   async (status, line, expected) => {
     const members = [memberOf('web-1'), memberOf('silent', status)]
     const { stderr, restarted, exit } = await restart({
@@ -111,7 +111,7 @@ test.each([
   },
 )
 
-test('a host that the pool does not allow is left out, also if it names no pool', async () => {
+test('a host that the pool does not allow is skipped, even if the host itself reports no pool', async () => {
   const { stderr, restarted, exit } = await restart({
     'GET /internal/refused-members': () => ({ members: ['web-2'] }),
     'GET /v1/status': node =>
@@ -123,7 +123,7 @@ test('a host that the pool does not allow is left out, also if it names no pool'
   expect({ restarted, exit }).toEqual({ restarted: ['web-1', 'web-3'], exit: 0 })
 })
 
-test("a host that only another member's pool refuses counts as not restarted", async () => {
+test('a host that is only refused by a pool other than its own counts as not restarted', async () => {
   const refused = [['web-2'], ['web-3']] // The members that the pools web and blog refuse, in that order.
   const { stderr, restarted, exit } = await restart({
     'GET /internal/refused-members': () => ({ members: refused.shift() }),
@@ -142,7 +142,7 @@ test('a worker without a pool restarts on the hosts that have it', async () => {
 })
 
 test.each([true, false])(
-  'only a fixed port gets the advice `port: auto`; it is set: %s',
+  '`port: auto` is only suggested for a service with a fixed port (hasAutoPort: %s)',
   async hasAutoPort => {
     const { stderr } = await restart({
       'GET /v1/status': () => ({

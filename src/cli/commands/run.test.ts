@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { asContainer } from './run.ts'
 
-test('a secret whose name only looks like a variable of Docker is in no argument', () => {
+test("a secret whose name merely resembles one of Docker's environment variables never appears in the command line", () => {
   const secrets = { DOCKER_PASSWORD: 'secret', GOOGLEAPIKEY: 'secret', DATABASE_URL: 'secret' }
   const own = { DOCKER_CONFIG: '/data', GODEBUG: 'x', LD_PRELOAD: '/data/x.so', PATH: '/data' }
   const context = { image: 'web', dockerSocket: '/run/docker.sock', env: { ...secrets, ...own } }

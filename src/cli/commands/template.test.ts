@@ -24,7 +24,7 @@ async function printed(options: TemplateOptions, name?: string): Promise<string>
   }
 }
 
-test('muster template prints a template that works as one of your own, and all values that it can use', async () => {
+test('muster template prints a template that works as a custom template, and all the values available to it', async () => {
   writeFileSync(join(directory, 'own.hbs'), await printed({}, 'named'))
   const pools = { web: { sticky: { key: 'sekret' } } }
   writeFileSync(file, JSON.stringify({ balancer: { template: 'own.hbs', stats: false, pools } }))

@@ -39,7 +39,7 @@ const REPORT: WhyReport = {
   ],
 }
 
-test('why prints the most important alert first, then the others, the evidence and the last records', () => {
+test('why prints the most important alert first, followed by the other alerts, the evidence and the latest records', () => {
   const lines = whyText(REPORT, Date.parse('2026-11-21T12:01:00Z')).split('\n')
   expect(lines.splice(0, 6)).toEqual([
     'web-2 ended 2 s ago. To read its log: muster logs web-2',

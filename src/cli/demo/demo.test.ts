@@ -17,7 +17,7 @@ function run(outcomeAtKill: typeof good | typeof lost) {
   return ledger.stats(1)
 }
 
-test('the check passes only without a lost request, with every act followed, POSTs, and enough of a load', () => {
+test('the check only passes if no request was lost, the load balancer followed every act, and enough load with POSTs was sent', () => {
   expect(objections([kill], run(good), asked)).toEqual([])
   expect(objections([kill], run(lost), asked)).toEqual(['1 requests were lost'])
   const never = { ...kill, followedMs: undefined, problem: 'it still serves' }
@@ -28,7 +28,7 @@ test('the check passes only without a lost request, with every act followed, POS
   )
 })
 
-test('a classic template may lose requests at a kill, and at nothing else', () => {
+test('a classic template may lose requests when a server is killed, but at no other time', () => {
   const classic = { ...asked, template: 'classic' } as const
   expect(objections([kill], run(lost), classic)).toEqual([])
   expect(objections([{ ...kill, kill: false }], run(lost), classic)).toHaveLength(1)
@@ -44,7 +44,7 @@ test('the act table shows each act with its requests', () => {
   ])
 })
 
-test('for programs the table is a document', () => {
+test('with -o json, the act table is printed as a JSON document', () => {
   const stats = run(lost)
   expect(actDocument([kill], stats, ['1 requests were lost'])).toMatchObject({
     passed: false,
@@ -63,7 +63,7 @@ test('for programs the table is a document', () => {
   expect(() => demoOptions({ output: 'json' })).toThrow('-o json only works together with --check')
 })
 
-test('options have defaults and limits, and say what is wrong', () => {
+test("the demo's options have defaults, and --check raises the request rate", () => {
   expect(demoOptions({})).toMatchObject({ check: false, template: 'slots', ratePerSecond: 50 })
   expect(demoOptions({ check: true, template: 'named' })).toMatchObject({
     template: 'named',

@@ -8,7 +8,7 @@ function logged(format: 'text' | 'json') {
   return { log, printed: () => String(out.read() ?? '') }
 }
 
-test('the log keeps lines of all levels in Serf’s form, whatever is printed', () => {
+test('the log keeps recent lines of all levels in Serf’s format, regardless of the printed level and format', () => {
   for (const format of ['text', 'json'] as const) {
     const { log, printed } = logged(format)
     log.child({ component: 'serf' }).debug({ member: 'a' }, 'explained')
@@ -23,7 +23,7 @@ test('the log keeps lines of all levels in Serf’s form, whatever is printed', 
   }
 })
 
-test('the log keeps at most 512 lines and a megabyte', () => {
+test('the log keeps at most 512 lines and one megabyte', () => {
   const { log } = logged('text')
   for (let i = 0; i < 600; i++) log.info({ i }, 'counted')
   expect(log.lines.recent()).toHaveLength(512)
@@ -42,7 +42,7 @@ test('a listener gets each line once, until it is removed', () => {
   expect(heard).toEqual([expect.stringMatching(/\[DEBUG\] agent: one$/)])
 })
 
-test('a flood of warnings is cut, and errors and the output of services are still printed', {
+test('a flood of warnings is rate-limited, while errors and the output of services are still printed', {
   tags: 'slow',
 }, () => {
   const { log, printed } = logged('json')

@@ -27,7 +27,7 @@ function withLogger(script: string): string {
   return directory
 }
 
-test('logger gets all lines with facility and Serf’s severity, and without date and level', async () => {
+test('logger gets every line with the facility and Serf’s severity, but without the date and level', async () => {
   const directory = withLogger('echo "$@" > "$0.args"; cat > "$0.lines"')
   const syslog = new Syslog(16, { clock: longTimeouts })
   const reasons: string[] = []
@@ -43,7 +43,7 @@ test('logger gets all lines with facility and Serf’s severity, and without dat
   expect(reasons).toEqual([]) // It isn't a failure when `logger` exits after `close`.
 })
 
-test('a logger that ends at once is reported once, and the next one gets its lines', async () => {
+test('a logger that exits immediately is reported once, and the next logger gets its lines', async () => {
   const directory = withLogger('[ -e "$0.ran" ] || { touch "$0.ran"; exit 3; }; cat > "$0.lines"')
   // Extends all timers to 60 s, except for the short pause between two polls of the log.
   const after: Clock['after'] = (ms, run) => systemClock.after(ms < 1_000 ? ms : 60_000, run)
@@ -57,7 +57,7 @@ test('a logger that ends at once is reported once, and the next one gets its lin
   expect(reasons).toEqual(['logger exited with 3'])
 })
 
-test('a long line of a service cannot choose its own priority, and keeps its characters', async () => {
+test("a service's long log line cannot choose its own syslog priority, and loses no characters when it is split", async () => {
   const real = 'PATH=${PATH#*:} exec logger "$@" --no-act --socket-errors=off --stderr 2> "$0.sent"'
   const directory = withLogger(real)
   const syslog = new Syslog(16, { clock: longTimeouts })
@@ -95,7 +95,7 @@ async function alone(statements: string): Promise<string> {
   return printed
 }
 
-test('a logger that reads nothing is reported once, and at most a mebibyte waits for it', async () => {
+test('a logger that reads nothing is reported once, and at most 1 MiB is buffered for it', async () => {
   withLogger('exec sleep 600')
   const printed = await alone(
     `for (let i = 0; i < 30_000; i++) syslog.write(30, JSON.stringify({ msg: 'x'.repeat(100) })); await syslog.close()`,

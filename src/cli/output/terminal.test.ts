@@ -26,14 +26,14 @@ test.each([
   ['that begins with another one', ['hunter22', 'hunter22-admin'], 'as hunter22-admin', 'as ***'],
   ['of which only one line appears', ['first line\nsecond line'], 'bad: second line', 'bad: ***'],
   ['that a build has coloured in part', ['hunter22'], 'hun\x1b[31mter22', '***'],
-])('a deploy hides a secret %s, also in its log', (_, secrets, text, shown) => {
+])('a deploy masks a secret %s, both in its output and in its log', (_, secrets, text, shown) => {
   using terminal = open(secrets)
   terminal.progress(text)
   expect(terminal.safe(text)).toBe(shown)
   expect(readFileSync(terminal.logPath ?? '', 'utf8')).toBe(`${shown}\n`)
 })
 
-test('without a terminal, a long build says now and then what it does', () => {
+test('without a terminal, a long build periodically prints its progress', () => {
   vi.useFakeTimers()
   vi.stubEnv('TERM', 'dumb')
   const write = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
@@ -45,7 +45,7 @@ test('without a terminal, a long build says now and then what it does', () => {
   expect(write).toHaveBeenCalledWith('a  building: 12 of 90 modules (after 30 s)\n')
 })
 
-test('a sentence names a page of the manual by a path that exists on this computer', () => {
+test("a message refers to a page of the manual by a path that exists on the user's machine", () => {
   using terminal = open([])
   const text = remarkText({ code: 'no-cluster-key', host: 'a' }, terminal.wording)
   expect(existsSync(/ (\/.*\.md)/.exec(text)?.[1] ?? '')).toBe(true)

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { RequestLog } from '../../load/index.ts'
 import { listenForMarks, tellProver } from './marks.ts'
 
-test('what a command tells is done, and what makes no sense is answered with a reason', async () => {
+test('marks and kills that a command sends are recorded, and invalid messages are rejected with a reason', async () => {
   const ledger = new RequestLog('r')
   const marks = await listenForMarks(ledger)
   await tellProver(marks.path, ['mark', 'the', 'second act'])
@@ -19,7 +19,7 @@ test('what a command tells is done, and what makes no sense is answered with a r
   await expect(tellProver(marks.path, ['mark', 'x'])).rejects.toThrow()
 })
 
-test('a line without an end is not kept', async () => {
+test('the connection is closed if a line never ends', async () => {
   await using marks = await listenForMarks(new RequestLog('r'))
   const socket = connect(marks.path)
   socket.on('error', () => {}) // The server closes the connection while the line is still being sent.

@@ -18,7 +18,7 @@ function parseProve(words: readonly string[]): ProveCommand {
   return readProve(prove.opts(), args, program)
 }
 
-test('a command is what stands behind --, whatever it looks like', () => {
+test('everything after -- is the command, even arguments that look like options', () => {
   const read = parseProve([
     '--url',
     'http://site/',
@@ -39,7 +39,7 @@ test('a command is what stands behind --, whatever it looks like', () => {
   })
 })
 
-test('scenarios have defaults of their own', () => {
+test('scenarios have their own defaults', () => {
   expect(parseProve(['churn', '--seed', '7'])).toMatchObject({
     kind: 'scenario',
     rate: 100,
@@ -49,7 +49,7 @@ test('scenarios have defaults of their own', () => {
   })
 })
 
-test('marks and kills are passed on as words', () => {
+test('the arguments of mark and kill-begins are passed on unchanged', () => {
   expect(parseProve(['mark', 'second', 'act'])).toEqual({
     kind: 'tell',
     words: ['mark', 'second', 'act'],
@@ -57,7 +57,7 @@ test('marks and kills are passed on as words', () => {
   expect(parseProve(['kill-begins'])).toEqual({ kind: 'tell', words: ['kill-begins'] })
 })
 
-test('wrong options are refused with an error that names them', async () => {
+test('invalid options are refused with an error that names them', async () => {
   const site = ['--url', 'http://site/']
   for (const [args, words] of [
     [['--rate', '5', '--', 'x'], /--url: is missing/],

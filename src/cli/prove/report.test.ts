@@ -18,7 +18,7 @@ function ledgerOf(acts: number): RequestLog {
 
 const cells = (table: string) => table.split('\n').map(line => line.trim().split(/\s{2,}/))
 
-test('the table tells sent, good, lost, doubled, unknown and the slowest, per act and kind, then in all', () => {
+test('the table shows the sent, good, lost, doubled, unknown and slowest requests per act and kind, followed by totals', () => {
   const rows = cells(resultTable(ledgerOf(1).stats(300)))
   expect(rows.map(row => [...row.slice(0, 7), row.at(-1)])).toEqual([
     ['ACT', 'KIND', 'SENT', 'GOOD', 'LOST', 'DOUBLED', 'UNKNOWN', 'SLOWEST MS'],
@@ -32,13 +32,13 @@ test('the table tells sent, good, lost, doubled, unknown and the slowest, per ac
   ])
 })
 
-test('many acts have a row each, all kinds together', () => {
+test('with many acts, each act gets a single row that combines all kinds of requests', () => {
   const rows = cells(resultTable(ledgerOf(20).stats(300)))
   expect(rows.filter(([act]) => act?.startsWith('act'))).toHaveLength(20)
   expect(rows.at(-1)?.slice(0, 5)).toEqual(['total', 'all', '41', '21', '20'])
 })
 
-test('acts of a scenario say when they had taken effect, and which never did', () => {
+test("a scenario's table shows how long each act took to take effect, and which acts never did", () => {
   const acts = [
     { name: 'act 0', followedMs: 41.6 },
     { name: 'act 1', followedMs: undefined, problem: 'it took longer than 45 s' },

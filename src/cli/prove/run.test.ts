@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { silenceText } from './run.ts'
 
-test('a site that gives no response has kept COMMAND from being started, where there is one', () => {
+test("if the site doesn't respond, the error says that COMMAND was not started, but only if one was given", () => {
   expect(silenceText('http://lb/', 'ECONNREFUSED', ['./deploy.sh'])).toContain(
     'COMMAND was not started',
   )

@@ -107,7 +107,7 @@ test('a running agent returns its status and hands over, and only its user can o
   expect(calls).toEqual(['handover'])
 })
 
-test('`why` explains a name or the node, and an unknown name is not found', async () => {
+test('`why` explains the given name or else the local node, and reports an unknown name as not found', async () => {
   await using _api = await serve()
   expect((await apiRequest(socketPath, 'GET /v1/why', { what: 'web-2' })).what).toBe('web-2')
   expect((await apiRequest(socketPath, 'GET /v1/why')).what).toBe('lb')
@@ -123,7 +123,7 @@ test('without an agent, the error names the socket that was tried', async () => 
   await expect(asked).rejects.toThrow(socketPath)
 })
 
-test('an error in the backend becomes status 500 with its message, and the API continues', async () => {
+test('an error in the backend becomes a 500 with its message, and the API keeps working', async () => {
   await using _api = await serve({
     'GET /v1/status': () => Promise.reject(new Error('the cluster is closed')),
   })
@@ -132,7 +132,7 @@ test('an error in the backend becomes status 500 with its message, and the API c
   expect(await apiRequest(socketPath, 'GET /v1/members')).toEqual({ members: [] })
 })
 
-test('the refusal of a guard arrives with its message', async () => {
+test('a refusal by a guard reaches the client with its message', async () => {
   await using _api = await serve({
     'GET /v1/members': () => Promise.reject(new RefusedError('pool web has one server')),
   })
@@ -141,7 +141,7 @@ test('the refusal of a guard arrives with its message', async () => {
   )
 })
 
-test('a drain is started, listed and cancelled with query parameters, and refused without a server', async () => {
+test('a drain is started, listed and canceled with query parameters, and refused without a server', async () => {
   await using _api = await serve()
   const order = {
     server: 'web-2',
@@ -186,7 +186,7 @@ test('an empty pool or plan is refused, because the request would do more than i
   ).rejects.toMatchObject(refused)
 })
 
-test('an invalid reason and a request that is too long are refused with the reason', async () => {
+test('an invalid drain reason and an overly long request are refused with an explanation', async () => {
   await using _api = await serve()
   const drain = (reason: string) =>
     apiRequest(socketPath, 'POST /v1/drain', { server: 'web-2', reason })
@@ -213,7 +213,7 @@ test('an unknown server is reported as not found, not as a failure', async () =>
   )
 })
 
-test('a second agent with the same socket is refused, and the first one continues', async () => {
+test('a second agent with the same socket is refused, and the first one keeps working', async () => {
   await using _api = await serve()
   const second = serve()
   await expect(second).rejects.toThrow(SocketTakenError)
@@ -223,7 +223,7 @@ test('a second agent with the same socket is refused, and the first one continue
   expect(await apiRequest(socketPath, 'GET /v1/version')).toEqual({ version: VERSION })
 })
 
-test('an unknown path or method is refused with a list of the known ones', async () => {
+test('an unknown path gets a 404, and an unsupported method gets a 405', async () => {
   await using _api = await serve()
   const statusOf = (method: string, path: string) =>
     new Promise<number | undefined>((resolve, reject) => {
@@ -269,14 +269,14 @@ test('a user who may not use the socket gets the error `permission denied`', () 
   )
 })
 
-test('a node that is not a balancer says so when it is asked for the traffic', async () => {
+test('a node that is not a load balancer says so when it is asked for traffic data', async () => {
   await using _api = await serve()
   await expect(apiRequest(socketPath, 'GET /v1/traffic')).rejects.toThrow(
     new NotFoundError('lb is not a load balancer; send this request to a load balancer'),
   )
 })
 
-test('the client does not load zod, and the servers start without the schemas of the responses', async () => {
+test('the client does not load zod, and the servers start without loading the response schemas', async () => {
   const filesOf = async (entry: string) => {
     await using bundle = await rolldown({ input: join(import.meta.dirname, entry), platform: 'node' })
     const { output } = await bundle.generate()

@@ -45,7 +45,7 @@ function samplesOf(changes: Partial<HealthReport>, volumes: VolumeReport[] = [])
     .filter(line => line.startsWith('muster_'))
 }
 
-test('the metrics have the status, the traffic, the servers and each certificate once', () => {
+test('the metrics include the status, the traffic, the servers and one entry per certificate', () => {
   const route = { host: 'example.org', pool: 'web', certificateEndMs: 1_800_000_000_000 }
   const pools = [
     { name: 'web', title: 'web', servers: [server('web-1', 'ready'), server('web-2', 'out')] },
@@ -83,7 +83,7 @@ test('the metrics have the status, the traffic, the servers and each certificate
   ])
 })
 
-test('an untrusted name cannot add a metric', () => {
+test('an untrusted name cannot inject a metric', () => {
   const pools = [
     { name: 'constructor', title: 'constructor', servers: [server('a\\"} 1\nmuster_status 0', 'out')] },
   ]
@@ -94,7 +94,7 @@ test('an untrusted name cannot add a metric', () => {
   expect(samples).toContain('muster_requests_total{pool="constructor"} 0')
 })
 
-test('a volume has the time of each copy, and 0 for a missing one', () => {
+test("a volume's metrics show the time of each backup copy, and 0 for a copy that is missing", () => {
   const samples = samplesOf({}, [{ application: 'shop', name: 'data', host: 'a', copyMs: 7_000 }])
   const name = 'muster_backup_timestamp_seconds{application="shop",volume="data",host="a"'
   expect(samples).toContain(`${name},place="other"} 7`)

@@ -21,7 +21,7 @@ async function read(method: string, url: string): Promise<unknown> {
 
 const history = (query: string) => read('GET', `/v1/history?${query}`)
 
-test('times are milliseconds or ISO 8601, and absent parameters stay absent', async () => {
+test('times can be milliseconds or ISO 8601, and omitted parameters stay undefined', async () => {
   expect(await history('')).toEqual({})
   expect(await history('what=&since=&kind=')).toEqual({})
   expect(await history('at=1763726587000')).toEqual({ at: 1763726587000 })
@@ -38,7 +38,7 @@ test('times are milliseconds or ISO 8601, and absent parameters stay absent', as
   })
 })
 
-test('an invalid parameter is refused by name', async () => {
+test('an invalid parameter is refused with an error that names it', async () => {
   const refusals: [string, RegExp][] = [
     ['at=noon', /^at: "noon" is not a time/],
     ['since=2026-11-21', /^since: .* is not a time/],
@@ -53,7 +53,7 @@ test('an invalid parameter is refused by name', async () => {
     expect(await history(query), query).toEqual({ error: expect.stringMatching(sentence) })
 })
 
-test('a parameter that is needed is refused if it is absent or empty', async () => {
+test('a request is refused if a required parameter is missing or empty', async () => {
   for (const query of ['', 'server='])
     expect(await read('POST', `/v1/drain?${query}`)).toEqual({
       error: 'server: the parameter is missing',
@@ -63,7 +63,7 @@ test('a parameter that is needed is refused if it is absent or empty', async () 
   })
 })
 
-test('a flag with an unknown value is refused, so that a wish for a dry run never applies a change', async () => {
+test('a flag with an unknown value is refused, so that an intended dry run never applies a change', async () => {
   for (const value of ['1', 'true'])
     expect(await read('POST', `/v1/apply?dry-run=${value}`)).toEqual({ 'dry-run': true })
   for (const value of ['yes', ''])
@@ -72,14 +72,14 @@ test('a flag with an unknown value is refused, so that a wish for a dry run neve
     })
 })
 
-test('a long wait is shortened, and of a repeated parameter the first value counts', async () => {
+test('a long wait is capped, and the first value of a repeated parameter is used', async () => {
   expect(await read('GET', '/v1/logs?wait=60000&service=web&service=db')).toEqual({
     wait: 5_000,
     service: 'web',
   })
 })
 
-test("the name of a key's user is one short line", async () => {
+test('the user name for a key is reduced to one short line', async () => {
   expect(await read('DELETE', `/v1/keys?which=all&user=a%0A${'b'.repeat(99)}`)).toEqual({
     which: 'all',
     user: `a${'b'.repeat(63)}`,

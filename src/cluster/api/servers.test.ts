@@ -175,7 +175,7 @@ const FOR_AGENTS = [
   'POST /v1/restart',
 ]
 
-test('the unix socket answers all requests, except a login and those for other agents', async () => {
+test('the Unix socket accepts all requests, except for logins and requests that are only for other agents', async () => {
   const allowed = await allowedBy(raw => statusOn(socketPath, raw))
   expect(
     Object.keys(ALL_ROUTES)
@@ -200,14 +200,14 @@ test('a client without a key may do nothing, a viewer may read, and an operator 
   )
 })
 
-test('no key reaches an internal route, even if its row names the role', async () => {
+test("no key gives access to an internal route, even if the route table lists the key's role", async () => {
   addRoute('GET /internal/sample', { rights: ['socket', ...ROLES], response: 'Version' })
   const raw = { method: 'GET', path: '/internal/sample' }
   expect(await statusOn(socketPath, raw)).toBe(200)
   for (const role of ROLES) expect(await statusOn(keyedPath, raw, await keyFor(role))).toBe(403)
 })
 
-test('another agent may read and restart, gets certificates only with the balancer key, and cannot ask a third one', async () => {
+test('another agent may read and restart, needs the balancer key for certificates, and cannot forward to a third agent', async () => {
   expect(await allowedForAgent(CLUSTER_KEY)).toEqual(FOR_AGENTS.toSorted())
   expect(await allowedForAgent(BALANCER_KEY)).toEqual(
     [
@@ -220,7 +220,7 @@ test('another agent may read and restart, gets certificates only with the balanc
   expect(await allowedForAgent(BALANCER_KEY, '?node=lb')).toEqual([])
 })
 
-test('each change that a key allows gets into the event log, also if its handler never runs', async () => {
+test('every change requested with a key is recorded in the event log, even if its handler never runs', async () => {
   const secret = await keyFor('operator')
   const changes = (await allowedWithKey(secret)).filter(endpoint => !endpoint.startsWith('GET '))
   eventLog.length = 0
@@ -252,7 +252,7 @@ function addRouteWithBody(): void {
 const post = (path: string, body: unknown) =>
   responseOf(request({ socketPath, method: 'POST', path, agent: false }), body)
 
-test('a new row gets its JSON body, also on another node', async () => {
+test('a newly added route receives its JSON body, even when the request is forwarded to another node', async () => {
   addRouteWithBody()
   const body = { hosts: ['wëb-1', 'web-2'] }
   expect(await post('/internal/sample', body)).toEqual({
@@ -265,7 +265,7 @@ test('a new row gets its JSON body, also on another node', async () => {
   })
 })
 
-test('a body that is too large, no JSON or of another form is refused with the reason', async () => {
+test("a body that is too large, isn't JSON or doesn't match the schema is refused with the reason", async () => {
   addRouteWithBody()
   const refusal = (status: number, error: RegExp) => ({
     status,

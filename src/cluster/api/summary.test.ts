@@ -23,7 +23,7 @@ function reportWith(alerts: Alert[], failed: { web: number; blog: number; total:
   }
 }
 
-test('the status is that of the worst alert, and the headline has a count and its cause', () => {
+test('the status follows the worst alert, and the headline has the number of failed requests and the cause', () => {
   expect(summaryOf(reportWith([FAILING, CRASH], { web: 12, blog: 1, total: 13 }))).toMatchObject({
     status: 'outage',
     headline:
@@ -31,14 +31,14 @@ test('the status is that of the worst alert, and the headline has a count and it
   })
 })
 
-test('the count of one pool never hides that most failures are elsewhere', () => {
+test("the headline never shows one pool's count if most failures happened elsewhere", () => {
   const { headline } = summaryOf(reportWith([CRASH], { web: 0, blog: 0, total: 1_166 }))
   expect(headline).toMatch(
     /^1,166 of 6,000 requests failed .*, 1,166 of them before they reached a pool/,
   )
 })
 
-test('an info leaves the status ok, and the headline is only the count', () => {
+test('an info alert leaves the status ok, and the headline only has the request count', () => {
   const report = reportWith([alertWith('a', { severity: 'info' })], { web: 0, blog: 0, total: 0 })
   const missing = [{ name: 'lb-2', why: 'does not answer' }]
   expect(summaryOf({ ...report, recent: { ...report.recent, missing } })).toMatchObject({
@@ -47,7 +47,7 @@ test('an info leaves the status ok, and the headline is only the count', () => {
   })
 })
 
-test("an application's summary has only its own alerts and requests", () => {
+test("an application's summary only includes its own alerts and requests", () => {
   const report = reportWith([CRASH], { web: 12, blog: 1, total: 13 })
   expect(summaryOf(report, { name: 'blog', pools: ['blog'] })).toMatchObject({
     status: 'ok',
@@ -55,12 +55,12 @@ test("an application's summary has only its own alerts and requests", () => {
   })
 })
 
-test('causes that another agent has put into a circle do no harm', () => {
+test("a cycle in the causes of another agent's alerts is harmless", () => {
   const report = reportWith([FAILING, { ...CRASH, cause: 'failing' }], { web: 0, blog: 0, total: 0 })
   expect(summaryOf(report).status).toBe('outage')
 })
 
-test('an outage of the balancers is one of each pool, but that of a domain is not', () => {
+test('an outage of the load balancers affects every pool, but an outage of a domain only affects its own pool', () => {
   const statusesFor = (subject: string) => {
     const labels = { subject, pools: [], applications: [] }
     const alert = alertWith('a', { severity: 'critical', labels })
@@ -71,7 +71,7 @@ test('an outage of the balancers is one of each pool, but that of a domain is no
   expect(statusesFor('shop.example.org')).toEqual(['outage', 'ok'])
 })
 
-test('while HAProxy is down, the headline does not say that no request has failed', () => {
+test('while HAProxy is down, the headline does not claim that no requests failed', () => {
   const down = alertWith('down', { code: 'haproxy-down', summary: 'HAProxy is down' })
   expect(summaryOf(reportWith([down], { web: 0, blog: 0, total: 0 })).headline).toBe('HAProxy is down.')
 })
@@ -82,7 +82,7 @@ test.for([
   ['host-failed', 'lb-2', 'degraded'],
   ['host-failed', 'web-9', 'ok'],
 ] as const)(
-  'with the alert %s of %s, which is about no pool, an application is %s',
+  "with the alert %s about %s, which concerns no pool, an application's status is %s",
   ([code, subject, status]) => {
     const alert = alertWith('a', { code, labels: { subject, pools: [], applications: [] } })
     const report = {
@@ -93,7 +93,7 @@ test.for([
   },
 )
 
-test("another agent's alert names its source once, and no quote is inside another", () => {
+test("another agent's alert names its source once, and quotes are never nested", () => {
   const description = quoteAgent('lb-2', `web ended: ${quoteAgent('web-1', 'exit status 1')}`)
   const alert = alertWith('a', { description, next: { advice: quoteAgent('lb-2', 'Read its log') } })
   expect(alertText(alert)).toBe(

@@ -4,7 +4,7 @@ import { freePort, Scope, silentLog, systemClock, systemRandom } from '../../bas
 import { type BalancerStreams, startPeers } from './peers.ts'
 import { ALL_ROUTES } from '../../agent/routes.ts'
 
-test('a member cannot pass the stream that a balancer opens to it on to another balancer', async () => {
+test('a member cannot relay a stream from one load balancer to another load balancer', async () => {
   await using scope = new Scope()
   const [ip, port] = ['127.0.0.1', freePort(systemRandom)]
   // The impostor shares the load balancer's address, so every connection to the impostor reaches the
@@ -33,7 +33,7 @@ test('a member cannot pass the stream that a balancer opens to it on to another 
   await expect(streams.open('impostor', signal)).rejects.toThrow('refused the stream')
 })
 
-test('only 32 members of one address are asked, and a later member elsewhere still is', async () => {
+test('at most 32 members per IP address are queried, and a later member at another address is still queried', async () => {
   await using scope = new Scope()
   const memberAt = (ip: string, name: string) => ({ name, ip, port: 1, status: 'alive' })
   const invented = Array.from({ length: 100 }, (_, n) => memberAt('127.0.0.9', `x${n}`))

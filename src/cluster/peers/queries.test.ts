@@ -33,17 +33,17 @@ function clusterWith(responses: Record<string, string>) {
   return { sent, peers: peerQueries({ serf, log: silentLog }) }
 }
 
-test('a question to the balancers ends when all have answered, also with an invalid response', async () => {
+test('a query to the load balancers finishes once all have responded, even if a response is invalid', async () => {
   const { peers } = clusterWith({ a: '"many"', b: '2' })
   expect([...(await peers.askBalancers(CALL, { pool: 'web' }))]).toEqual([['b', 2]])
 })
 
-test('only valid responses of the asked nodes count', async () => {
+test('only valid responses from the queried nodes count', async () => {
   const { peers } = clusterWith({ other: '1', a: '{', b: `2${' '.repeat(1_024)}`, c: '3' })
   expect([...(await peers.askNodes(CALL, ['a', 'b', 'c'], { pool: 'web' }))]).toEqual([['c', 3]])
 })
 
-test('a question to 200 nodes is one query that lists no names, and reaches each node directly', async () => {
+test('asking 200 nodes takes one query that lists no names and is sent directly to each node', async () => {
   const nodes = Array.from({ length: 200 }, (_, index) => `web-${index}`)
   const { peers, sent } = clusterWith(Object.fromEntries(nodes.map(node => [node, '1'])))
   expect((await peers.askNodes(CALL, nodes, { pool: 'web' })).size).toBe(200)
@@ -54,7 +54,7 @@ test('a question to 200 nodes is one query that lists no names, and reaches each
   ])
 })
 
-test('a query has only the fields of its schema', async () => {
+test('a query only contains the fields in its schema', async () => {
   const { peers, sent } = clusterWith({ a: '1' })
   const request = { pool: 'web', command: 'a long text' }
   await peers.askNodes(CALL, ['a'], request)

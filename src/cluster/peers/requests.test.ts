@@ -40,7 +40,7 @@ async function twoAgents(
   return { peers: await start(a), time }
 }
 
-test('a response arrives without the fields that its schema lacks', async () => {
+test("fields that aren't in the schema are removed from a response", async () => {
   await using scope = new Scope()
   const { peers } = await twoAgents(scope, { 'GET /v1/version': () => ({ version: '1', node: 'c' }) })
   expect(await peers.ask('b', 'GET /v1/version', {})).toEqual({ version: '1' })
@@ -49,23 +49,26 @@ test('a response arrives without the fields that its schema lacks', async () => 
 test.each([
   ['too large', { version: 'x'.repeat(20_000) }],
   ['of the wrong type', { version: 1 }],
-])('a member whose response is %s is asked again only after a growing pause', async (_, response) => {
-  await using scope = new Scope()
-  const askedAtMs: number[] = []
-  const { peers, time } = await twoAgents(scope, {
-    'GET /v1/version': () => {
-      askedAtMs.push(time.nowMs)
-      return response
-    },
-  })
-  for (; time.nowMs <= 7_000; time.nowMs += 500)
-    await expect(peers.ask('b', 'GET /v1/version', {})).rejects.toMatchObject({
-      code: 'API_INVALID_RESPONSE',
+])(
+  'a member whose response is %s is only asked again after an increasing delay',
+  async (_, response) => {
+    await using scope = new Scope()
+    const askedAtMs: number[] = []
+    const { peers, time } = await twoAgents(scope, {
+      'GET /v1/version': () => {
+        askedAtMs.push(time.nowMs)
+        return response
+      },
     })
-  expect(askedAtMs).toEqual([0, 1_000, 3_000, 7_000])
-})
+    for (; time.nowMs <= 7_000; time.nowMs += 500)
+      await expect(peers.ask('b', 'GET /v1/version', {})).rejects.toMatchObject({
+        code: 'API_INVALID_RESPONSE',
+      })
+    expect(askedAtMs).toEqual([0, 1_000, 3_000, 7_000])
+  },
+)
 
-test("another agent's refusal arrives as one line, marked as that agent's words", async () => {
+test("another agent's refusal arrives as one line, quoted and attributed to that agent", async () => {
   await using scope = new Scope()
   const refuse = () => Promise.reject(new RefusedError('no\nc: yes'))
   const { peers } = await twoAgents(scope, { 'POST /v1/restart': refuse })
@@ -75,7 +78,7 @@ test("another agent's refusal arrives as one line, marked as that agent's words"
   })
 })
 
-test('an agent without a key can ask itself, and says that it needs the key for others', async () => {
+test('an agent without the cluster key can query itself, and reports that it needs the key to query others', async () => {
   await using scope = new Scope()
   const { peers } = await twoAgents(scope, { 'GET /v1/version': () => ({ version: '1' }) }, {})
   const { responses, failures } = await peers.askEach(['a', 'b'], 'GET /v1/version', {})
@@ -83,7 +86,7 @@ test('an agent without a key can ask itself, and says that it needs the key for 
   expect([...failures]).toMatchObject([['b', { code: 'API_KEY_NEEDED', missing: 'cluster' }]])
 })
 
-test('a request for balancers uses the balancer key', async () => {
+test('a request that is only for load balancers uses the balancer key', async () => {
   const ask = async (keys: Parameters<typeof twoAgents>[2]) => {
     await using scope = new Scope()
     const { peers } = await twoAgents(
@@ -97,7 +100,7 @@ test('a request for balancers uses the balancer key', async () => {
   await expect(ask({ cluster: CLUSTER_KEY })).rejects.toMatchObject({ missing: 'balancer' })
 })
 
-test('a node that hangs, is gone or is unknown fails by itself', async () => {
+test('a node that hangs, is gone or is unknown is reported as an individual failure', async () => {
   await using scope = new Scope()
   const { peers } = await twoAgents(scope, { 'GET /v1/version': () => new Promise(() => undefined) })
   const { failures } = await peers.askEach(['b', 'gone', 'x'], 'GET /v1/version', {}, { timeoutMs: 50 })
@@ -108,14 +111,14 @@ test('a node that hangs, is gone or is unknown fails by itself', async () => {
   })
 })
 
-test('a request in the background causes an alert at once if it lacks the key', async () => {
+test('a background request raises an alert immediately if the key is missing', async () => {
   await using scope = new Scope()
   const { peers } = await twoAgents(scope, {}, {})
   await peers.askEach(['b'], 'GET /v1/version', {}, { purpose: 'scale' })
   expect(peers.alerts()).toMatchObject([{ code: 'cannot-ask', purpose: 'scale', node: 'b' }])
 })
 
-test('a closed port causes an alert after 30 s, until the node is no longer asked', async () => {
+test('a closed port raises an alert after 30 s, which clears once the node is no longer queried', async () => {
   await using scope = new Scope()
   const { peers, time } = await twoAgents(scope, { 'GET /v1/version': () => ({ version: '1' }) })
   const alertsAfterAsking = async (atMs: number) => {

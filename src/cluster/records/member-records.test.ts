@@ -61,7 +61,7 @@ function cluster(scope: Scope) {
   }
 }
 
-test('a large record is fetched once, and a crash then comes in the tag alone', async () => {
+test('a large record is fetched once, and a later crash is propagated by the tag alone', async () => {
   await using scope = new Scope()
   const { big, asked, seen, gossip, settle } = cluster(scope)
   gossip()
@@ -76,7 +76,7 @@ test('a large record is fetched once, and a crash then comes in the tag alone', 
   expect(asked).toEqual(['big'])
 })
 
-test('behind a cut link, another member brings the record, but not a false one', async () => {
+test('if a member is unreachable, its record is fetched from another member, but a wrong copy is rejected', async () => {
   await using scope = new Scope()
   const { big, sources, seen, gossip, settle } = cluster(scope)
   Object.assign(sources, { big: undefined, other: recordWith({ pools: { app0_web: '666' } }) })
@@ -88,7 +88,7 @@ test('behind a cut link, another member brings the record, but not a false one',
   expect(seen()).toMatchObject({ pools: poolsFrom(20_000), isStale: false })
 })
 
-test('a copy becomes equal to the record, whichever changes gossip has lost', async () => {
+test('a copy converges to the record, regardless of which changes gossip lost', async () => {
   const step = fc.record({
     first: fc.nat(49),
     count: fc.nat(50),
@@ -116,7 +116,7 @@ test('a copy becomes equal to the record, whichever changes gossip has lost', as
   )
 })
 
-test('of two huge records that arrive at once, the second is read after a pause', async () => {
+test('when two huge records arrive at once, the second one is read after a pause', async () => {
   await using scope = new Scope()
   const { big, sources, seen, gossip, settle } = cluster(scope)
   big.set('pools', poolsFrom(20_000, 1_000))

@@ -17,7 +17,7 @@ function entriesOf(count: number, writer: string, value: string | undefined): St
   }))
 }
 
-test('maps agree, whatever the order and the number of the entries that they get', () => {
+test('maps converge regardless of the order in which they receive entries, and of duplicates', () => {
   const entry = fc.record({
     key: fc.constantFrom('a', 'b'),
     value: fc.constantFrom('1', '2', undefined),
@@ -35,7 +35,7 @@ test('maps agree, whatever the order and the number of the entries that they get
   )
 })
 
-test('maps that have too many entries together agree after a few exchanges', () => {
+test('maps whose combined entries exceed the limits converge after a few exchanges', () => {
   const random = seededRandom(1)
   const randomEntry = (): StateEntry => ({
     key: `key-${random.below(3_000)}`,
@@ -54,7 +54,7 @@ test('maps that have too many entries together agree after a few exchanges', () 
   expect(entries).toHaveLength(STATE_LIMITS.values + STATE_LIMITS.tombstones)
 })
 
-test('a host in 1970 takes the entries of others, and can replace them', () => {
+test("a host whose clock is set to 1970 accepts other hosts' entries, and can overwrite them", () => {
   const [right, wrong] = [new ReplicatedMap(), new ReplicatedMap()]
   right.write('web', '1', 'z', NOW)
   wrong.merge(right.entries(), 0)
@@ -63,7 +63,7 @@ test('a host in 1970 takes the entries of others, and can replace them', () => {
   expect(right.get('web')?.value).toBe('2')
 })
 
-test('the highest stamp that a map accepts can be replaced a moment later', () => {
+test('an entry with the highest stamp that a map accepts can be overwritten a moment later', () => {
   const forged = (stamp: number) => [{ key: 'web', value: '0', stamp, writer: 'thief' }]
   const [first, second] = [new ReplicatedMap(), new ReplicatedMap()]
   expect(first.merge(forged(NOW + CENTURY_MS + 1), NOW)).toEqual([])
@@ -73,7 +73,7 @@ test('the highest stamp that a map accepts can be replaced a moment later', () =
   expect(second.get('web')?.value).toBe('5')
 })
 
-test('a write finds room in a full map, also among entries from the future, and other hosts take it', () => {
+test('a write to a full map succeeds even if its entries are from the future, and other hosts accept the write', () => {
   const { values, valuesOfWriter, entryBytes } = STATE_LIMITS
   const forged = [
     ...entriesOf(valuesOfWriter, 'x', '1'),
@@ -88,7 +88,7 @@ test('a write finds room in a full map, also among entries from the future, and 
   expect(other.entries()).toHaveLength(values)
 })
 
-test('a deleted value stays away until its tombstone is the oldest of too many', () => {
+test('a deleted value stays deleted until its tombstone is evicted as the oldest one', () => {
   const old = { key: 'web', value: '1', stamp: 1, writer: 'away' }
   const map = new ReplicatedMap([old])
   map.write('web', undefined, 'a', 2)

@@ -65,7 +65,7 @@ test('up to 32 endpoints are listed one by one, and more as ranges', () => {
   expect(formatPoolTag(draining)).toBe('3000-3099+3100*5!+3101-3199')
 })
 
-test('a balancer reads the same endpoints that a node announces', () => {
+test('a load balancer reads the same endpoints that a node announces', () => {
   const endpoint = fc.record({
     port: fc.oneof(fc.integer({ min: 1, max: 65535 }), fc.integer({ min: 65400, max: 65535 })),
     weight: fc.constantFrom(undefined, 0, 256),
@@ -83,7 +83,7 @@ test('a balancer reads the same endpoints that a node announces', () => {
   )
 })
 
-test('a member never has more than 512 endpoints, and none twice, whatever its tags say', () => {
+test('a member never has more than 512 endpoints or any duplicates, whatever its tags say', () => {
   const port = fc.integer({ min: 0, max: 70_000 })
   const range = fc.tuple(port, port).map(([first, last]) => `${first}-${last}`)
   const text = fc.oneof(range, port.map(String), fc.string(), fc.constantFrom('1-65535', '1-400*0!'))
@@ -110,14 +110,14 @@ test('reading random tags never throws', () => {
   )
 })
 
-test('loopback and link-local addresses are recognised', () => {
+test('loopback and link-local addresses are recognized', () => {
   for (const ip of ['127.0.0.1', '127.9.9.9', '::1', 'fe80::1', '169.254.0.1', '0.0.0.0'])
     expect(isHostLocal(ip)).toBe(true)
   for (const ip of ['10.0.0.1', '192.168.1.1', '2001:db8::1', 'fd00::1'])
     expect(isHostLocal(ip)).toBe(false)
 })
 
-test("a cloud's metadata address is no server, even for a balancer with a link-local address", () => {
+test("a cloud's metadata address is never accepted as a server, even by a load balancer with a link-local address", () => {
   for (const ip of ['169.254.169.254', 'fd00:ec2::254', '100.100.100.200', '::ffff:100.100.100.200'])
     expect(isServerAddress(ip, '169.254.0.1')).toBe(false)
   expect(isServerAddress('169.254.0.2', '169.254.0.1')).toBe(true)

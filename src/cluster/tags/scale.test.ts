@@ -33,7 +33,7 @@ const anyLocalReplicas = fc
   })
   .map(local => ({ ...local, max: Math.max(local.min, local.max) }))
 
-test('local replicas are read from a record as they were written', () => {
+test('local replicas are read back from a record unchanged', () => {
   fc.assert(
     fc.property(anyLocalReplicas, local => {
       expect(localReplicasIn({ tags: recordTags({ replicas: { web: local } }) }).get('web')).toEqual(
@@ -44,7 +44,7 @@ test('local replicas are read from a record as they were written', () => {
   )
 })
 
-test('a record leaves out local replicas beyond the limits', () => {
+test('local replicas with invalid or out-of-range values are ignored when a record is read', () => {
   for (const local of [{ serving: HOST_REPLICAS_MAX + 1 }, { min: 2, max: 1 }, { pool: 'a b' }])
     expect(localReplicasIn({ tags: recordTags({ replicas: { web: local } }) }).size).toBe(0)
 })
@@ -63,7 +63,7 @@ test("a member's concurrency cannot throttle the servers of another member", () 
   expect(limitOf({ replicas: host(1).replicas })).toBeUndefined()
 })
 
-test('a host that shares the replicas of a pool is not unready because it runs none', () => {
+test("a host isn't considered unready for a pool just because none of the pool's replicas are placed on it", () => {
   const unreadyWith = (replicas: Entries['replicas'] = {}) =>
     unreadyPoolsIn({ tags: recordTags({ pools: { web: '', api: '' }, replicas }) })
   expect(unreadyWith()).toEqual(['web', 'api'])

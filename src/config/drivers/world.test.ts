@@ -6,7 +6,7 @@ import { expect, test } from 'vitest'
 import { loadConfig } from '../load.ts'
 import { systemWorld } from './world.ts'
 
-test('the agent reads files of up to 4 MiB, and the error for a larger file has its name', () => {
+test('the agent reads files of up to 4 MiB, and the error for a larger file names the file', () => {
   const folder = mkdtempSync(join(tmpdir(), 'world-'))
   try {
     const path = join(folder, 'text')
@@ -29,7 +29,7 @@ test('the agent refuses to read /dev/zero as a configuration or keyring', () => 
   )
 })
 
-test('a host name is looked up in /etc/hosts, and an unknown one has no address', () => {
+test('a hostname is looked up in /etc/hosts, and an unknown hostname has no address', () => {
   expect(systemWorld.ipOf('localhost')).toBe('127.0.0.1')
   expect(systemWorld.ipOf('no-such-host.invalid')).toBeUndefined()
 })

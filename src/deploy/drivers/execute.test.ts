@@ -93,7 +93,7 @@ const LAST_IN_TUNNEL: Story = {
 const RUNS = { numRuns: Number(process.env['RUNS'] ?? 2) }
 
 test.for(EVENTS)(
-  '%s: a command that is interrupted after any step ends alike, and with an empty plan',
+  '%s: repeating a command that was interrupted after any step gives the same result, with nothing left to do',
   async event => {
     const property = fc.asyncProperty(stories, async story => {
       const [start, command] = await prepare(event, story)
@@ -116,7 +116,7 @@ test.for(EVENTS)(
   },
 )
 
-test.for(EVENTS)('%s: the steps of the dry run are the steps that run', async event => {
+test.for(EVENTS)('%s: a command runs exactly the steps that its dry run shows', async event => {
   const property = fc.asyncProperty(stories, async story => {
     const [site, command] = await prepare(event, story)
     const { steps, later } = site.plan(command)
@@ -168,7 +168,7 @@ test.for<[string, Step['kind'], ModelCommand, string | undefined]>([
   ).toBe(commit)
 })
 
-test('a failed command does not claim that the former release runs if starting it has failed too', async () => {
+test('a failed command does not claim that the previous release is running if restarting that release also failed', async () => {
   const site = new ModelSite('lan', 'lan')
   await site.run(WITH_DATA)
   site.beforeStep = ({ kind }) => {
@@ -188,7 +188,7 @@ test('a failed import does not start an application that was removed', async () 
   expect(await failAt('switch', site, command)).toBeUndefined()
 })
 
-test('the former release does not start without the written files that were on their way into a volume', async () => {
+test('the previous release is not restarted without the written files that were being moved into a volume', async () => {
   const site = new ModelSite('lan', 'lan')
   await site.run()
   const paths = [{ path: 'uploads', example: 'uploads/a', kind: 'folder' as const }]
@@ -196,7 +196,7 @@ test('the former release does not start without the written files that were on t
   expect(await failAt('stage-stopped', site, WITH_DATA)).toBeUndefined()
 })
 
-test('a failure after a complete switch does not bring the former release back', async () => {
+test('a failure after the switch has completed does not bring the previous release back', async () => {
   const site = new ModelSite('lan', 'lan')
   await site.run(WITH_DATA)
   const file = { ...WITH_DATA.file, balancers: ['a'] }
@@ -204,7 +204,7 @@ test('a failure after a complete switch does not bring the former release back',
   expect(await failAt('demote', site, command)).toBe('c2')
 })
 
-test('a rollback that another one overtakes does not go further back than it has said', async () => {
+test('a rollback that is overtaken by another rollback does not roll back further than it announced', async () => {
   const site = new ModelSite('lan', 'lan')
   for (const version of [1, 2, 3]) await site.run({ version })
   const done = site.plan({ kind: 'rollback' }).steps.filter(({ kind }) => kind === 'store')

@@ -282,7 +282,9 @@ test('no row is lost in random deploys, moves, restores and rollbacks that fail 
   await play(STORIES, Number(process.env['RUNS'] ?? 30))
 })
 
-test('nor in 1,000 such stories', { tags: 'slow' }, async () => {
+test('no row is lost in 1,000 random sequences of commands that fail at random', {
+  tags: 'slow',
+}, async () => {
   expect(await play(STORIES, 1_000)).toEqual(
     expect.arrayContaining(['lost host: complete', 'rollback: complete', 'stage-stopped fails']),
   )

@@ -16,14 +16,16 @@ function onHost(script: string): string[] {
   return execFileSync('unshare', command, { env, encoding: 'utf8' }).trim().split('\n')
 }
 
-test('an installation deletes only the folders that a power loss has left', { tags: 'root' }, () => {
+test('an installation deletes only the temporary directories that a power loss left behind', {
+  tags: 'root',
+}, () => {
   const lines = onHost(`mkdir muster.before muster.in-use muster.nobody && chown nobody muster.nobody
     ln -s packaging muster.a-link && exec 7<muster.in-use && flock 7
     unpack && ls -d muster.*`)
   expect(lines).toEqual(['installed', 'muster.a-link', 'muster.in-use', 'muster.nobody'])
 })
 
-test('an installation does not delete the folder that another one has just made', {
+test('an installation does not delete the directory that another installation just created', {
   tags: 'root',
 }, () => {
   // The fake `mktemp` starts a second installation right after the first installation has created its
@@ -37,7 +39,7 @@ END
   expect(lines).toEqual(['installed'])
 })
 
-test('an installation goes on if the folder of another one vanishes meanwhile', {
+test("an installation continues if another installation's directory disappears during the cleanup", {
   tags: 'root',
 }, () => {
   const lines = onHost(`mkdir muster.first1 muster.second

@@ -35,7 +35,7 @@ const REFUSED: Record<string, (home: string) => Buffer> = {
 }
 
 test.for(Object.entries(REFUSED))(
-  'an export with %s is refused, and leaves nothing',
+  'an export with %s is refused, and leaves nothing behind',
   async ([, make]) => {
     const root = folderWith({ 'home/key': 'secret' })
     await expect(save(make(`${root}/home`), `${root}/out`)).rejects.toThrow(
@@ -58,16 +58,19 @@ test('absolute paths and setuid bits in an export are harmless', async () => {
   expect(statSync(`${root}/out/shell`).mode & 0o6000).toBe(0)
 })
 
-test.for(['tar', 'sql'] as const)('a %s export that fails at its end leaves nothing', async format => {
-  const root = folderWith({})
-  async function* failAtEnd() {
-    yield tar()
-    throw new Error('the connection was lost')
-  }
-  const saved = saveArchive({ format, chunks: failAtEnd() }, `${root}/out`, signal)
-  await expect(saved).rejects.toThrow('the connection was lost')
-  expect(readdirSync(root)).toEqual([])
-})
+test.for(['tar', 'sql'] as const)(
+  'a %s export that fails at the very end leaves nothing behind',
+  async format => {
+    const root = folderWith({})
+    async function* failAtEnd() {
+      yield tar()
+      throw new Error('the connection was lost')
+    }
+    const saved = saveArchive({ format, chunks: failAtEnd() }, `${root}/out`, signal)
+    await expect(saved).rejects.toThrow('the connection was lost')
+    expect(readdirSync(root)).toEqual([])
+  },
+)
 
 test('an exported directory can be imported again (V23)', async () => {
   const root = folderWith({ 'in/uploads/a b.jpg': 'photo', 'in/schema.sql': 'text' })
@@ -102,7 +105,7 @@ test.for([
   expect(() => checkImportPath(`${root}/${name}`)).toThrow(message)
 })
 
-test("an import doesn't send the file that a symlink in an export leads to", async () => {
+test("an import doesn't send the target of a symlink in an export", async () => {
   const root = folderWith({ 'home/key': 'secret' })
   await save(buildTar([symlink('a.sql', `${root}/home/key`)]), `${root}/out`)
   const { chunks } = await openLocalArchive(`${root}/out`, true, signal)

@@ -33,18 +33,18 @@ test.each([
   [{ 'package.json': {}, 'pnpm-lock.yaml': "lockfileVersion: '9.0'" }, 'node-26 pnpm-10 npm-11'],
   [{ 'package.json': {}, 'yarn.lock': '# yarn lockfile v1' }, 'node-26 yarn-1 npm-11'],
   [{ 'app.py': '' }, ''],
-])('the files %j bring "%s"', async (files, runtimes) => {
+])('an application with the files %j gets the runtimes "%s"', async (files, runtimes) => {
   expect(await runtimesOf(files)).toBe(runtimes)
 })
 
-test("an application with Debian's Node, or with a Dockerfile, gets no other", async () => {
+test("an application that uses Debian's Node or a Dockerfile gets no additional runtime", async () => {
   expect(
     await runtimesOf({ 'package.json': {} }, 'packages: nodejs\nservices: { web: { command: x } }'),
   ).toBe('')
   expect(await runtimesOf({ 'package.json': {} }, 'services: { web: { build: {} } }')).toBe('')
 })
 
-test('a service in a folder follows the files above it', async () => {
+test('a service in a subdirectory uses the version files in its parent directories', async () => {
   expect(
     await runtimesOf(
       { '.nvmrc': '22', 'api/package.json': {} },
@@ -72,7 +72,7 @@ test('a version that the registry does not have is refused', async () => {
   })
 })
 
-test('a version that nobody can read names its file', async () => {
+test('an invalid version is refused with the name of the file that contains it', async () => {
   await expect(runtimesOf({ 'package.json': {}, '.nvmrc': 'newest' })).rejects.toMatchObject({
     refusals: [{ code: 'runtime-invalid', ranges: [{ from: '.nvmrc', range: 'newest' }] }],
   })
@@ -88,17 +88,20 @@ test.each([
     { 'package.json': {}, 'bun.lock': '', '.tool-versions': 'node 20' },
     'node-26 npm-11',
   ],
-])('the runtimes %s and the files %j bring "%s"', async (written, files, runtimes) => {
-  expect(await runtimesOf(files, `runtimes: ${written}\nservices: { web: { command: x } }`)).toBe(
-    runtimes,
-  )
-})
+])(
+  'an application with the runtimes setting %s and the files %j gets "%s"',
+  async (written, files, runtimes) => {
+    expect(await runtimesOf(files, `runtimes: ${written}\nservices: { web: { command: x } }`)).toBe(
+      runtimes,
+    )
+  },
+)
 
 test.each(['python: 3.10', 'go: newest', 'php: "8.3"'])('the runtime %s is refused', async written => {
   await expect(runtimesOf({}, `runtimes: { ${written} }\nservices: {}`)).rejects.toThrow(/runtimes/)
 })
 
-test("S62: the agent's Node is the newest pinned release of its line, for both architectures", () => {
+test("S62: the agent's Node is the newest pinned release of its major version, for both architectures", () => {
   const { version, integrity } = pins()
   const line = Number.parseInt(version, 10)
   const ofLine = Object.keys(integrity).filter(name => name.match(`^node-linux-\\w+@${line}\\.`))

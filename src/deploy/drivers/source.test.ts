@@ -60,7 +60,7 @@ test.for([
   await expect(collect(yaml)).rejects.toMatchObject({ refusals: [{ code }] })
 })
 
-test('a repository cannot write outside of the copy, with links that lead elsewhere there', async () => {
+test('a repository cannot write outside the copy through symlinks that resolve differently in the copy', async () => {
   sh(`mkdir -p d/d outside && touch d/d/f outside/marker && ln -s d/d b && ln -s b/../../outside a
     echo 'b export-ignore' >.gitattributes && ${COMMIT}`)
   await expect(collect('include: [b/f, a/marker]')).rejects.toMatchObject({
@@ -73,24 +73,27 @@ test.for([
   { yaml: 'include: [dist]', isDirty: false },
   { yaml: 'include: [dist/in/file, dist/new]', isDirty: false },
   { yaml: '', isDirty: true },
-])('files replace the links of the commit that are in their way: %j', async ({ yaml, isDirty }) => {
-  sh(`mkdir dist && ln -s ../../outside dist/in && ln -s ../../outside/new dist/new && ${COMMIT}
+])(
+  'files in the working tree replace committed symlinks that are in their way: %j',
+  async ({ yaml, isDirty }) => {
+    sh(`mkdir dist && ln -s ../../outside dist/in && ln -s ../../outside/new dist/new && ${COMMIT}
     rm dist/* && mkdir dist/in && echo built | tee dist/new >dist/in/file`)
-  expect(filesIn((await collect(yaml, isDirty)).code.folder)).toEqual([
-    'app.js',
-    'dist/in/file',
-    'dist/new',
-  ])
-  expectOutsideUnchanged()
-})
+    expect(filesIn((await collect(yaml, isDirty)).code.folder)).toEqual([
+      'app.js',
+      'dist/in/file',
+      'dist/new',
+    ])
+    expectOutsideUnchanged()
+  },
+)
 
-test('a folder that has become a link is sent as a link, without the files behind it', async () => {
+test('a directory that was replaced by a symlink is sent as a symlink, without the files behind it', async () => {
   sh(`mkdir data && touch data/file && ${COMMIT} && rm -r data && ln -s ../outside data`)
   expect(filesIn((await collect('', true)).code.folder)).toEqual(['app.js', 'data'])
   expectOutsideUnchanged()
 })
 
-test('the files of a submodule are sent, and its links stay links', async () => {
+test("a submodule's files are sent, and its symlinks remain symlinks", async () => {
   sh(
     `git init -q lib && cd lib && touch a.js && ln -s ../../outside out && ${COMMIT} && cd .. && ${COMMIT}`,
   )
@@ -107,7 +110,7 @@ test.for([
   'balancer: { pools: { web: { error_page: out/file } } }',
   'providers: { consul: { token_file: out/file } }',
   TLS,
-])('a path through a link is refused in %s', async yaml => {
+])('a path that goes through a symlink is refused in %s', async yaml => {
   sh(`ln -s ../outside out && mkdir tls && ln -s ../../outside/file tls/out && ${COMMIT}`)
   await expect(collect(yaml)).rejects.toThrow('path-is-link')
 })
@@ -129,7 +132,7 @@ services: { web: { command: x, env_file: [./.env, ../outside/file] } }`
   await expect(collect(yaml.replace('[token]', '[]'))).rejects.toThrow('file-not-sent')
 })
 
-test('a pointer of Git LFS is found, and a changed .gitignore is not worth a word', async () => {
+test('Git LFS pointers are detected, and a changed .gitignore is not reported as uncommitted', async () => {
   sh(`printf 'version https://git-lfs.github.com/spec/v1\\noid sha256:4d7a\\nsize 9\\n' >logo.png && ${COMMIT}
     echo .env.muster >.gitignore && touch new.js`)
   expect((await collect('')).source).toMatchObject({
@@ -138,7 +141,7 @@ test('a pointer of Git LFS is found, and a changed .gitignore is not worth a wor
   })
 })
 
-test('git tells how the running commit relates to the one here', async () => {
+test('the running commit is compared with the local commit using the Git history', async () => {
   const commit = (script: string) =>
     String(execFileSync('sh', ['-ec', `${script}; ${COMMIT}; git rev-parse --short HEAD`])).trim()
   const [first, second] = [commit('touch a'), commit('touch b')]

@@ -7,7 +7,9 @@ import { Connection, ConnectionError } from './ssh.ts'
 
 afterEach(endAll)
 
-test("a host gets neither the user's SSH agent nor his display", { tags: 'system' }, async () => {
+test("neither the user's SSH agent nor their X11 display is forwarded to a host", {
+  tags: 'system',
+}, async () => {
   const folder = temporaryDirectory()
   writeFileSync(`${folder}/config`, 'ForwardAgent yes\nForwardX11 yes\n')
   const printSettings = `#!/bin/sh\n${programPath('ssh')} -G -F ${folder}/config "$@" >${folder}/settings\nexit 255\n`

@@ -58,7 +58,7 @@ test.for<[string, Request, string]>([
     'ab',
   ],
 ])(
-  'only the hosts that muster.yaml names are sent %s, and none in a restore',
+  'only the hosts that muster.yaml allows are sent %s, and no host is during a restore',
   async ([, request, hosts]) => {
     expect(await sendToAll('deploy', ...request)).toBe(hosts)
     const isOfService = request[0] === 'beginTree' && request[1].tree.startsWith('settings')

@@ -49,7 +49,7 @@ function resultOf<T>(findings: Findings<T | undefined>): T {
   return value
 }
 
-test('a rollback takes a release that another host has invented only by its whole name', () => {
+test('a rollback uses a release that only a non-balancer host claims to have only when given its full ID', () => {
   const liar = hostWith('web', [3, 2, 1], { wasBalancer: true })
   const history = new History([hostWith('lb', [3, 1]), liar, hostWith('db', [3, 1])], SHOP)
   expect(resultOf(history.target(undefined)).deploy.number).toBe(1)
@@ -58,7 +58,7 @@ test('a rollback takes a release that another host has invented only by its whol
   expect(history.trees()).toEqual(['app.3', 'app.1'])
 })
 
-test('a rollback gives a balancer no release that only plain hosts got, because its passwords are lost', () => {
+test("a load balancer can't be rolled back to a release that only other hosts got, because its passwords are missing", () => {
   const [lb, db] = [hostWith('lb', [3, 1]), hostWith('db', [3, 1])]
   const promoted = hostWith('web', [3, 1], { isBalancer: true })
   const sourceAmong = (...hosts: Member[]) =>
@@ -69,7 +69,7 @@ test('a rollback gives a balancer no release that only plain hosts got, because 
   expect(sourceAmong(db)).toBe(db) // The load balancer is skipped.
 })
 
-test('a host cannot move a service, and so its secrets, to itself', () => {
+test("a lying host cannot move a service to itself to get the service's secrets", () => {
   const liar = hostWith('web', [9], { as: applicationOn('lb', 'db', 'web') })
   const history = new History([hostWith('lb', [3, 1]), liar, hostWith('db', [3, 1])], SHOP)
   expect(resultOf(history.originToday(resultOf(history.target(undefined)), [])).services).toMatchObject(
@@ -77,7 +77,7 @@ test('a host cannot move a service, and so its secrets, to itself', () => {
   )
 })
 
-test('a rollback finds a host that has another name in the file', () => {
+test('a rollback finds a host that was renamed in muster.yaml', () => {
   const [lb, renamed] = [hostWith('lb', [3, 1]), hostWith('db2', [3, 1])]
   const history = new History([lb, renamed], applicationOn('lb', 'db2'))
   expect(
@@ -85,7 +85,7 @@ test('a rollback finds a host that has another name in the file', () => {
   ).toEqual(['db2'])
 })
 
-test('a plain host names only its own secrets for the masks of a rollback', () => {
+test('in a rollback, a host that is not a load balancer can only have its own secrets masked', () => {
   const hosts = [hostWith('lb', [3, 1]), hostWith('web', [3, 1]), hostWith('db', [3, 1])]
   Object.assign(hosts[1]?.agent.releases[1]?.origin ?? {}, { secrets: ['secr'] })
   Object.assign(hosts[2]?.agent.releases[1]?.origin ?? {}, { secrets: ['secret'] })

@@ -117,13 +117,13 @@ test.for<[string, string, Partial<OutsideFacts>, string]>([
   expect(alerts.map(alertText).join()).toContain(words)
 })
 
-test('in a split, nobody is advised to restore the data of a host that serves it', () => {
+test('during a network partition, there is no advice to restore the data of a host that is still serving it', () => {
   const alerts = [alertWith('notes', { code: 'data-host-silent' })]
   const hosts = new Map([balancer('a'), balancer('b', { failed: ['a'], alerts })])
   expect(outsideViewOf({ ...WELL, hosts }).alerts).toMatchObject([{ code: 'hosts-split' }])
 })
 
-test('the status has the newest release, also if the first host has missed it', () => {
+test('the status shows the newest release, even if the first host missed it', () => {
   const hosts = new Map([balancer('a', { number: 1 }), balancer('b')])
   expect(outsideViewOf({ ...WELL, hosts }).status?.active?.release).toBe('v2')
 })

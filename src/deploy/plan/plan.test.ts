@@ -1175,7 +1175,7 @@ test("one host's wrong clock does not become the deploy's number (S61)", async (
   expect(site.host('b').application('shop').complete[0]?.number).toBeLessThan(1e6)
 })
 
-test('a token that is left in a script does not drop the files that a later release writes', async () => {
+test('a token left in a script does not discard the files that a later release writes', async () => {
   const site = new ModelSite('lan')
   await site.run()
   site.host('a').lie = WRITTEN
@@ -1184,7 +1184,7 @@ test('a token that is left in a script does not drop the files that a later rele
   expect(site.plan({ ...script, ...V3 }).refusals.map(codeOf)).toEqual(['written-files a'])
 })
 
-test('a step that later steps need is not repeated if it had no effect', () => {
+test('a step that later steps depend on is not repeated if it had no effect', () => {
   const site = new ModelSite('lan')
   const { steps } = site.plan()
   const done = (kind: string) => steps.filter(step => step.kind === kind)

@@ -53,17 +53,19 @@ async function split(dump: string, chunkBytes: number): Promise<Record<string, s
 test.for([
   ['PostgreSQL', POSTGRES],
   ['MySQL', MYSQL],
-] as const)('an export of %s has one dump for each database, however it arrives (V22)', ([, files]) =>
-  fc.assert(
-    fc.asyncProperty(fc.integer({ min: 1, max: 1_000 }), async chunkBytes => {
-      expect(await split(Object.values(files).join(''), chunkBytes)).toEqual(files)
-    }),
-    { examples: [[1]] },
-  ),
+] as const)(
+  'an export of %s is split into one dump per database, whatever the chunk size (V22)',
+  ([, files]) =>
+    fc.assert(
+      fc.asyncProperty(fc.integer({ min: 1, max: 1_000 }), async chunkBytes => {
+        expect(await split(Object.values(files).join(''), chunkBytes)).toEqual(files)
+      }),
+      { examples: [[1]] },
+    ),
 )
 
 test.for([1_000, 2 ** 16, 2 ** 20])(
-  'a very long row survives in chunks of %i bytes',
+  'a very long row stays intact when the dump arrives in chunks of %i bytes',
   async chunkBytes => {
     const files = {
       ...POSTGRES,
@@ -73,7 +75,7 @@ test.for([1_000, 2 ** 16, 2 ** 20])(
   },
 )
 
-test("a database's name can't choose where its dump is written", async () => {
+test("a database's name can't control the path to which its dump is written", async () => {
   const files = await split(mysqlDatabase('../../.ssh/config', ''), 100)
   expect(Object.keys(files)).toEqual(['0000-server.sql', '0001-.._.._.ssh_config.sql'])
 })

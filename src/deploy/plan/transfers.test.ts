@@ -109,7 +109,7 @@ test.for([
   ['pgvector/pgvector:0.8-pg17', 'dump to b'],
   ['postgres:15.4', ''],
   ['example.org:50/postgres', ''],
-])('the image %s after PostgreSQL 15 gives "%s"', async ([image, result]) => {
+])('changing the image from PostgreSQL 15 to %s plans the transfer "%s"', async ([image, result]) => {
   const site = await deployed()
   site.host('b').lie = {
     found: { data: { hasFiles: true, isLost: false, lacksBytes: 0, postgresMajor: 15 } },
@@ -117,7 +117,7 @@ test.for([
   expect(resultOf(site, db({ image }))).toBe(result)
 })
 
-test('a restore takes neither the invention of a plain host, nor a later snapshot of an older generation', async () => {
+test('a restore ignores a snapshot forged by a non-balancer host, and a later snapshot of an older generation', async () => {
   const site = await deployed()
   await site.run({ ...db(), restore: {} })
   site.host('c').application('shop').backups.snapshots = [snapshot('forged', 30, 2)]
@@ -128,7 +128,7 @@ test('a restore takes neither the invention of a plain host, nor a later snapsho
   expect(resultOf(site, FROM_B)).toBe('right to a')
 })
 
-test('a repeated restore does not go back again, and the old host gets no database by a rollback', async () => {
+test('repeating a restore does not restore again, and a rollback does not return the database to its old host', async () => {
   const site = await deployed()
   await site.run({ ...db(), version: 2 })
   await site.run(FROM_B)
@@ -137,7 +137,7 @@ test('a repeated restore does not go back again, and the old host gets no databa
   expect(hostsOfDatabase(site)).toEqual(['a'])
 })
 
-test('after a move that is interrupted at any step, a repeat or a rollback finds all rows', async () => {
+test('after a move is interrupted at any step, repeating it or rolling back keeps all rows', async () => {
   const [start, move] = [await deployed(), { ...db({ hosts: 'c' }), version: 2 }]
   const { steps } = start.plan(move)
   for (let count = 0; count < steps.length; count++)
@@ -149,7 +149,7 @@ test('after a move that is interrupted at any step, a repeat or a rollback finds
     }
 })
 
-test('only the host with the data and its backup host get the keys of the bucket and its password', async () => {
+test("only the host with the data and its backup host get the bucket's keys and the backup password", async () => {
   const site = await deployed(OFFSITE)
   const { password = '' } = site.host('b').application('shop').backups
   const knowing = (secret: string) =>
@@ -164,7 +164,7 @@ test('only the host with the data and its backup host get the keys of the bucket
   expect(site.plan(db({}, OFFSITE))).toMatchObject({ steps: [], notes: [] })
 })
 
-test('new hosts do not start empty beside a backup, and go on with its generation', async () => {
+test('new hosts do not start with an empty volume if an offsite backup exists, and continue from its generation', async () => {
   const site = new ModelSite('lan', 'lan')
   site.others = { ...site.others, offsite: { snapshots: [snapshot('outside', 5, 7)] } }
   expect(resultOf(site, db({}, OFFSITE))).toBe('volume-has-backup')
@@ -178,7 +178,7 @@ test('new hosts do not start empty beside a backup, and go on with its generatio
   ])
 })
 
-test("a deploy without the data's host points to the restore", async () => {
+test("a deploy that can't reach the host with the data suggests a restore", async () => {
   const site = await deployed()
   site.host('b').isDown = true
   expect(site.plan(db()).refusals).toMatchObject([{ code: 'unreachable', hasData: true }])
@@ -189,14 +189,14 @@ test("a deploy without the data's host points to the restore", async () => {
   })
 })
 
-test('a restore on new hosts points to the deploy, which offers the snapshots', () => {
+test('a restore on new hosts is refused in favor of a deploy, which offers the offsite snapshots', () => {
   const site = new ModelSite('lan', 'lan')
   site.others = { ...site.others, offsite: { snapshots: [snapshot('outside', 5)] } }
   expect(resultOf(site, { ...db({}, OFFSITE), restore: {} })).toBe('nothing-deployed')
   expect(resultOf(site, { ...db({}, OFFSITE), accepts: ['volume-has-backup'] })).toBe('outside to b')
 })
 
-test('a snapshot with a date in the future does not beat later ones (V20)', async () => {
+test('a snapshot dated in the future is not preferred to snapshots that were taken after it (V20)', async () => {
   const site = await deployed()
   site
     .host('a')
@@ -206,7 +206,7 @@ test('a snapshot with a date in the future does not beat later ones (V20)', asyn
   expect(resultOf(site, { ...db(), restore: { timeMs: 19 } })).toBe('old to b')
 })
 
-test('a snapshot that was planted in the bucket counts only if the operator names it (S57)', async () => {
+test('a snapshot that was planted in the bucket is only restored if the operator names it (S57)', async () => {
   const site = await deployed(OFFSITE)
   site.host('b').application('shop').backups.snapshots = [snapshot('new', 20)]
   const planted = [snapshot('higher', 5, 2), { ...snapshot('later', 5), sequence: 99 }]
@@ -220,7 +220,7 @@ test('a snapshot that was planted in the bucket counts only if the operator name
   ])
 })
 
-test('replaced contents come back by their ID, but are never the latest snapshot (V21)', async () => {
+test('replaced contents can be restored by their ID, but never count as the latest snapshot (V21)', async () => {
   const site = await deployed()
   site.host('b').application('shop').backups.snapshots = [
     { ...snapshot('original', 30), reason: 'replaced' },
@@ -233,7 +233,7 @@ test.for<[string, ModelCommand, string[]]>([
   ['a restore', { ...db(), restore: { timeMs: 19 } }, []],
   ['accepting the loss', { ...db(), accepts: ['volume-lost'] }, ['data']],
 ])(
-  '%s pins the last snapshot of a lost volume, and only consent lets it start empty (V15, V16)',
+  '%s pins the last snapshot of a lost volume, and the volume only starts empty with consent (V15, V16)',
   async ([, command, accepted]) => {
     const site = await deployed()
     site.host('b').volumes.clear()
@@ -254,7 +254,7 @@ test.for<[string, ModelCommand[]]>([
   ],
   ['after a removal', [{ ...db(), kind: 'remove' }]],
 ])(
-  "a restore %s runs the hosts' own release and database, whatever the file and git say (V27)",
+  'a restore %s runs the release and database image that the hosts have, whatever muster.yaml and Git say (V27)',
   async ([, before]) => {
     const site = await deployed()
     for (const command of before) await site.run(command)
@@ -287,7 +287,7 @@ test('if new code comes with a move, its build reaches the database on the old h
   expect(build?.input.build.commands[0]?.env).toMatchObject({ DB_SERVICE_HOST: '10.0.5.2' })
 })
 
-test('a restore asks first, and its token takes the snapshot that was shown, and only once', async () => {
+test('a restore asks for confirmation, and its token works only once and for the snapshot that was shown', async () => {
   const site = await deployed()
   const command = { file: db().file, restore: {} }
   expect(resultOf(site, command)).toBe('volume-replaced')
@@ -298,7 +298,7 @@ test('a restore asks first, and its token takes the snapshot that was shown, and
   expect(resultOf(site, script)).toBe('volume-replaced')
 })
 
-test('raw files of a database come back with the image that wrote them', async () => {
+test("a database's raw files are restored together with the image that wrote them", async () => {
   const site = await deployed()
   const files = {
     ...snapshot('files', 30),
@@ -343,7 +343,7 @@ test.for([
   },
 )
 
-test('a host that the data has left loses the keys of the bucket, and never gets new ones (S54)', async () => {
+test("a host loses the bucket's keys when the data moves away from it, and never gets the new keys (S54)", async () => {
   const site = await deployed(OFFSITE)
   const keys = { backup: { ...OFFSITE.backup, env: { KEY: 'next-key' } } }
   const { steps } = site.plan(db({ hosts: 'c' }, keys))
@@ -354,7 +354,7 @@ test('a host that the data has left loses the keys of the bucket, and never gets
   expect(site.host('b').application('shop').backups.settings?.offsite).toBeUndefined()
 })
 
-test("a plain host that invents a volume doesn't get the keys of the bucket (S54)", async () => {
+test("a non-balancer host that claims to have a volume doesn't get the bucket's keys (S54)", async () => {
   const site = await deployed(OFFSITE)
   const invented = { name: 'invented', host: 'c', ip: '10.0.5.3', generation: 1, deploy: 1, users: [] }
   site.host('c').lie = { volumes: { deploy: 1, domains: [], volumes: [invented] } }
@@ -364,7 +364,7 @@ test("a plain host that invents a volume doesn't get the keys of the bucket (S54
   expect(JSON.stringify(sent)).not.toContain('key-of-s3')
 })
 
-test('whatever a plain host reports, it gets no secret that muster.yaml keeps from it (S54, S55)', async () => {
+test('whatever a non-balancer host reports, it gets no secret that muster.yaml withholds from it (S54, S55)', async () => {
   const variables = {
     A: 'secret-of-web',
     B: 'secret-of-db',
@@ -415,7 +415,7 @@ test('whatever a plain host reports, it gets no secret that muster.yaml keeps fr
   })
 })
 
-test("a plain host cannot put its own image behind the ID of the bucket's snapshot", async () => {
+test('a non-balancer host cannot substitute its own image by reusing the ID of an offsite snapshot', async () => {
   const site = await deployed(OFFSITE)
   site.host('a').application('shop').backups.snapshots = []
   site.others = { ...site.others, offsite: { snapshots: [snapshot('real', 20)] } }
@@ -448,7 +448,7 @@ test.for([[[['a', 'c'], ['a']]], [[['a', 'c'], ['b']]]])(
   },
 )
 
-test('a service without a volume follows the data, even if its lost host is no longer in the file', async () => {
+test('a service without a volume moves with the restored data, even if its lost host is no longer in muster.yaml', async () => {
   const site = new ModelSite('lan', 'lan', 'lan')
   const services = { db: PG, jobs: { command: 'work', hosts: 'b' } }
   await site.run({ file: { services } })
@@ -461,7 +461,7 @@ test('a service without a volume follows the data, even if its lost host is no l
   ])
 })
 
-test('a token for starting without the snapshots does not work after the hosts are lost again', () => {
+test('a token for starting without the offsite snapshots stops working once the bucket has other snapshots', () => {
   const site = new ModelSite('lan', 'lan')
   site.others = { ...site.others, offsite: { snapshots: [snapshot('of-a-trial', 5)] } }
   const accepted = site
@@ -472,7 +472,7 @@ test('a token for starting without the snapshots does not work after the hosts a
   expect(resultOf(site, { ...db({}, OFFSITE), accepted })).toBe('volume-has-backup')
 })
 
-test('a rollback gives no secret to a host that reordering has made the backup host', async () => {
+test('a rollback sends no secret to a host that became the backup host because the hosts were reordered', async () => {
   const site = new ModelSite('lan', 'lan', 'lan')
   const command = { ...db({ env: { KEY: '${KEY}' } }), variables: { KEY: 'secret-of-db' } }
   await site.run(command)
@@ -481,7 +481,7 @@ test('a rollback gives no secret to a host that reordering has made the backup h
   expect(JSON.stringify([...site.host('c').application('shop').stored])).not.toContain('secret-of-db')
 })
 
-test("a diverged copy stops a deploy even if its host's Docker does not answer (V28)", async () => {
+test('a diverged copy stops a deploy even if Docker on its host does not respond (V28)', async () => {
   const site = await deployed()
   await site.run(FROM_B)
   await site.run({ ...db(), skipped: ['a', 'c'], version: 2 })
@@ -489,7 +489,7 @@ test("a diverged copy stops a deploy even if its host's Docker does not answer (
   expect(resultOf(site, { ...db(), version: 2 })).toBe('copies-diverged')
 })
 
-test('copies diverge even if the deploy in between reached no load balancer (V28)', async () => {
+test('diverged copies are detected even if the deploy in between reached no load balancer (V28)', async () => {
   const site = new ModelSite('lan', 'lan')
   const command = db({}, { balancers: ['a'] })
   await site.run(command)
@@ -507,14 +507,14 @@ test('a snapshot of a volume that the release does not use can only be exported'
   expect(resultOf(site, { ...db(), restore: { snapshots: ['gone'] } })).toBe('snapshot-of-other-volume')
 })
 
-test('without a load balancer, no plain host chooses the release that a restore runs on another', async () => {
+test('a restore is refused if no load balancer can confirm the release that the other hosts report', async () => {
   const site = new ModelSite('lan', 'lan', 'lan')
   const command = db({}, { balancers: ['a'] })
   await site.run(command)
   expect(resultOf(site, { ...command, skipped: ['a'], restore: {} })).toBe('restore-unconfirmed')
 })
 
-test('a restore onto the backup host says that the backups now have no copy', async () => {
+test('a restore onto the backup host warns that no other host keeps a copy of the backups anymore', async () => {
   expect((await deployed()).plan(FROM_B).notes).toContainEqual({ code: 'no-backup-host', on: 'a' })
 })
 
@@ -527,7 +527,7 @@ test('a command stops if the volume that it has staged no longer needs new conte
   await expect(site.run(command)).rejects.toMatchObject({ refusals: [{ code: 'data-changed' }] })
 })
 
-test("a repeated restore loads the snapshot again if the data's host has undone the swap", async () => {
+test('a repeated restore loads the snapshot again if the host with the data undid the swap', async () => {
   const site = await deployed()
   const command = { ...db(), ...site.withTokens({ ...db(), restore: { timeMs: 19 } }) }
   const { volumes } = site.host('b').application('shop')
@@ -537,7 +537,7 @@ test("a repeated restore loads the snapshot again if the data's host has undone 
   expect(resultOf(site, command)).toBe('old to b')
 })
 
-test('a plain host that claims a diverged copy gets no database by being chosen (S54)', async () => {
+test("a non-balancer host that claims to have a diverged copy doesn't get the database if its copy is chosen (S54)", async () => {
   const site = await deployed()
   const table = site.host('b').application('shop').volumes
   const volumes = table.volumes.map(volume => ({
@@ -568,7 +568,7 @@ test('a fenced host does not serve its older data when a deploy skips the host w
   expect(resultOf(site, { ...db(), skipped: ['a', 'c'], version: 2 })).toBe('volume-older')
 })
 
-test("a restore with --time takes a snapshot, even if SSH still reaches the former host's files", async () => {
+test("a restore with --time uses a snapshot, even if the former host's files are still reachable over SSH", async () => {
   const site = await deployed()
   site.host('b').answersRestore = true
   expect(resultOf(site, FROM_B)).toBe('files to a')
@@ -597,7 +597,7 @@ test("a backup host cannot choose the image that a restore runs on the database'
   expect(site.host('b').running('shop')?.settings.services['shop_db']?.image).toBe(PG.image)
 })
 
-test('the consent to import one archive does not cover another archive', async () => {
+test('consent to import one archive does not cover another archive', async () => {
   const site = await deployed()
   const command = site.withTokens({ ...db(), imports: { data: 'today.sql' } })
   expect(resultOf(site, command)).toBe('archive to b')
@@ -628,14 +628,14 @@ test('a move copies the volume again if the application has run since the first 
   expect(plannedCopies()).toHaveLength(1)
 })
 
-test("the data's former host keeps the keys of the bucket while the result of the move is unknown", async () => {
+test("the host that had the data keeps the bucket's keys while the result of the move is unknown", async () => {
   const site = await deployed(OFFSITE)
   site.beforeStep = ({ kind }) => (kind === 'switch' ? 'times-out' : undefined)
   expect(await site.run(db({ hosts: 'c' }, OFFSITE))).toBe('unknown')
   expect(site.host('b').application('shop').backups.settings?.offsite).toBeDefined()
 })
 
-test('a volume that a plain host invents does not reach the load balancers through a swap', async () => {
+test('a volume that a non-balancer host falsely claims to have does not reach the load balancers through a swap', async () => {
   const site = await deployed()
   const invented = {
     name: 'invented',

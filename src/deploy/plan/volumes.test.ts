@@ -174,11 +174,13 @@ async function search(numRuns: number): Promise<string[]> {
   return [...outcomes]
 }
 
-test('no sequence of edits, reverts and rollbacks loses a row without the consent for its volume', async () => {
+test('no sequence of edits, reverts and rollbacks loses a row unless the operator consents for that volume', async () => {
   expect(await search(40)).toContain('edit complete')
 })
 
-test('neither does any of 2,000 such sequences', { tags: 'slow' }, async () => {
+test('none of 2,000 random sequences of edits, reverts and rollbacks loses a row without consent', {
+  tags: 'slow',
+}, async () => {
   expect(await search(2_000)).toEqual(
     expect.arrayContaining([
       'rollback complete',
@@ -190,7 +192,7 @@ test('neither does any of 2,000 such sequences', { tags: 'slow' }, async () => {
   )
 })
 
-test('the consent for a lost volume does not count for the data that is written afterwards', async () => {
+test('accepting the loss of a volume does not cover the data that is written afterwards', async () => {
   const site = new ModelSite('lan', 'lan')
   await site.run({ file: fileOf(FIRST) })
   site.host('a').volumes.delete('shop_data')

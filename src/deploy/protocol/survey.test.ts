@@ -20,18 +20,20 @@ test.for([
   { releases: [{ ...RELEASE, trees: ['../../etc'] }] },
   { releases: [{ ...RELEASE, settings: { services: { web: { volumes: 7 } } } }] },
   { application: { complete: 'all' } },
-])('a host cannot say %j', lie => {
+])('a survey that contains %j is rejected', lie => {
   expect(parse({}).agent).toBeDefined()
   expect(() => parse(lie)).toThrow(InvalidResponseError)
 })
 
-test('the survey of this machine is valid, also after the words of a login script', async () => {
+test("this machine's survey is valid, even if a login script prints something first", async () => {
   const output = await run(scriptCommand('survey.sh'))
   const { freeKib } = parseSystem(`Welcome!\n${output}`, [])
   expect(freeKib).toBeGreaterThan(0)
 })
 
-test('apt names the versions of the languages, installed or not', { tags: 'system' }, async () => {
+test("the survey reports apt's version of each language, whether or not it is installed", {
+  tags: 'system',
+}, async () => {
   const names = ['python', 'ruby', 'php', 'go', 'java', 'node']
   const { languages } = parseSystem(await run(scriptCommand('survey.sh', ...names)), names)
   for (const name of names) expect(languages[name]).toMatch(/^\d+\.\d+\.\d+$/)

@@ -18,18 +18,18 @@ test('a new tunnel avoids the networks that its hosts use, and a new host gets t
   expect(freeTunnelIp([peer('172.31.0.5'), peer('10.213.213.1')], ['10.0.0.0/8'])).toBe('10.213.213.2')
 })
 
-test('hosts of one private network have only the far hosts as peers', () => {
+test('hosts in the same private network have only the hosts outside it as tunnel peers', () => {
   const all = [peer('172.31.0.5'), peer('172.31.0.6'), peer('10.213.213.1')]
   const peersOf = (self: Peer) => tunnelOf(self, all).peers.map(({ ip }) => ip)
   expect(all.map(peersOf)).toEqual([['10.213.213.1'], ['10.213.213.1'], ['172.31.0.5', '172.31.0.6']])
 })
 
-test("a reinstalled host's key replaces its former one", () => {
+test("a reinstalled host's new key replaces its old key", () => {
   const fresh = peer('10.213.213.2', { publicKey: peer('new').publicKey })
   expect(tunnelOf(peer('10.213.213.1'), [fresh, peer('10.213.213.2')]).peers).toEqual([fresh])
 })
 
-test('two hosts meet in an IP version that both have', () => {
+test('two hosts connect over an IP version that both of them have', () => {
   const [both, six] = [['203.0.113.11', '2001:db8::1'], ['2001:db8::2']].map(publicIps =>
     peer('10.213.213.2', { publicIps }),
   ) as [Peer, Peer]
@@ -41,7 +41,7 @@ test('two hosts meet in an IP version that both have', () => {
   ])
 })
 
-test("a host cannot put a line into another host's WireGuard file", () => {
+test("a host cannot inject a line into another host's WireGuard configuration", () => {
   const line = '\nPostUp = reboot'
   const good = peer('10.213.213.1')
   const lies = [

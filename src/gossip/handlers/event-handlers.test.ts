@@ -151,7 +151,7 @@ test("a script's input has one line for each member, or the payload with a final
   expect(texts).toEqual(['', 'x\n', 'x\n'])
 })
 
-test('a script gets its arguments, environment and input, and its output answers a query', async () => {
+test('a script gets its arguments, environment and input, and its output becomes the response to a query', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'muster-handlers-'))
   onTestFinished(() => rmSync(dir, { recursive: true }))
   writeFileSync(
@@ -174,7 +174,7 @@ test('a script gets its arguments, environment and input, and its output answers
   expect(responses).toEqual(['1.5\n2\n'])
 })
 
-test('a script that fails or has no output does not answer a query, and a refused response is logged', async () => {
+test('a script that fails or prints nothing does not respond to a query, and a rejected response is logged', async () => {
   const { log, lines } = collectingLog()
   const responses: string[] = []
   const handlers = handlersFor(['query=echo no; exit 3', 'query=true', 'query=echo late'], { log })
@@ -223,7 +223,7 @@ test('each script handles one event at a time, and a slow script is logged once 
   await handlers.idle()
 })
 
-test('events for a script that never ends are dropped above a limit, which is logged', async () => {
+test('once too many events are queued for a script that never exits, further events are dropped with a log message', async () => {
   const { spawn, running } = manualScripts()
   const { log, lines } = collectingLog()
   const handlers = handlersFor(['user=stuck'], { spawn, log })
@@ -233,7 +233,7 @@ test('events for a script that never ends are dropped above a limit, which is lo
   expect(running.length).toBe(1)
 })
 
-test('stop ends a running script with all its processes, and later events are ignored', async () => {
+test('stopping kills a running script and all of its processes, and later events are ignored', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'muster-handlers-'))
   onTestFinished(() => rmSync(dir, { recursive: true }))
   const out = join(dir, 'out')

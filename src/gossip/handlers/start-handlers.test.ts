@@ -30,7 +30,7 @@ function startWriting(scope: Scope) {
   }
 }
 
-test('a member that leaves runs only the member-leave handler, also if it seemed to have failed for a moment', async () => {
+test('a member that leaves triggers only the member-leave handler, even if it briefly appeared to have failed', async () => {
   await using scope = new Scope()
   const written = await startWriting(scope)(['member-failed', 'web-1'], ['member-leave', 'web-1'])
   expect(written).toEqual(['member-leave web-1'])

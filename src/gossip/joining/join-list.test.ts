@@ -21,11 +21,11 @@ test("this node's own address counts as joined", () => {
   expect(isPeerJoined('self/10.0.0.1:7946', undefined, cluster())).toBe(true)
 })
 
-test('an address that has not answered yet is not joined, even if gossip has already found its member', () => {
+test('an address that has not responded yet does not count as joined, even if gossip already found its member', () => {
   expect(isPeerJoined('10.0.0.2', undefined, cluster(member('b', '10.0.0.2')))).toBe(false)
 })
 
-test("an IP address is joined while its member is alive, whatever the member's name and the spelling of the address", () => {
+test("an IP address counts as joined while its member is alive, whatever the member's name or the address's notation", () => {
   const at = answered(['10.0.0.2'])
   expect(isPeerJoined('10.0.0.2', at, cluster(member('b', '10.0.0.2')))).toBe(true)
   expect(
@@ -39,7 +39,7 @@ test("an IP address is joined while its member is alive, whatever the member's n
   ).toBe(false)
 })
 
-test('a host name is joined while all peers that answered for it are alive', () => {
+test('a host name counts as joined while all the peers that responded at its addresses are alive', () => {
   const at = answered(['10.0.0.2', '10.0.0.3'])
   expect(isPeerJoined('seeds', at, cluster(member('b', '10.0.0.2'), member('c', '10.0.0.3')))).toBe(
     true,
@@ -49,7 +49,7 @@ test('a host name is joined while all peers that answered for it are alive', () 
   ).toBe(false)
 })
 
-test('an address that no member announces is joined while all members from the time of its response are alive', () => {
+test('an address that no member announces counts as joined while all members from when it responded are still alive', () => {
   const at = answered(['192.0.2.1'], ['b', 'c'])
   expect(isPeerJoined('192.0.2.1', at, cluster(member('b', '10.0.0.2'), member('c', '10.0.0.3')))).toBe(
     true,

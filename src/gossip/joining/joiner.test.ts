@@ -86,7 +86,7 @@ async function run(target: ReturnType<typeof cluster>, addresses: string[], unti
   return { pauses, warnings, infos, joins, tookMs: clock.nowMs() }
 }
 
-test('a missing peer is tried again and again with longer pauses, and logged once', async () => {
+test('a missing peer is retried with growing pauses, and is logged only once', async () => {
   const target = cluster(attempt => attempt > 20)
   const { pauses, warnings } = await run(target, ['a'], () => target.alive.size > 0)
   expect(target.attempts).toHaveLength(21)
@@ -95,7 +95,7 @@ test('a missing peer is tried again and again with longer pauses, and logged onc
   expect(pauses[0]).toBeLessThan(300)
 })
 
-test('an address that has answered is not tried again while its member is alive, but the other addresses are', async () => {
+test('an address that responded is not retried while its member is alive, but the other addresses are', async () => {
   const target = cluster((attempt, address) => address === 'a' || attempt > 3)
   await run(target, ['a', 'b'], () => target.attempts.filter(tried => tried === 'b').length > 3)
   expect(target.attempts.filter(tried => tried === 'a')).toHaveLength(1)
@@ -135,7 +135,7 @@ test('a node whose join list has only its own address does not count as joined',
   expect(joins).toBe(0)
 })
 
-test('a peer that does not answer does not delay the stop of a node', async () => {
+test('an unresponsive peer does not delay stopping the node', async () => {
   const target = cluster(() => false)
   const ended = new AbortController()
   target.join = () => {
@@ -166,7 +166,7 @@ test('onJoined is called after the first response, without waiting for another a
   expect(answering.attempts).toEqual(['a'])
 })
 
-test('a peer that has gone is tried every second although others are alive, and its return is logged', async () => {
+test('a peer that disappeared is retried every second even though others are alive, and its return is logged', async () => {
   const target = cluster((attempt, address) => address === 'a' || attempt === 1 || attempt > 40)
   let gone = false
   const { infos, warnings, tookMs } = await run(target, ['a', 'b'], () => {
@@ -196,7 +196,7 @@ test('a missing peer is tried every second for ten minutes, then at the retry in
   expect(tookMs).toBeGreaterThan(3_000_000)
 })
 
-test('a peer that does not answer is logged once although another has answered, and once more when it answers', async () => {
+test('an unresponsive peer is logged once even though another peer responded, and once more when it responds', async () => {
   const target = cluster((attempt, address) => address === 'a' || attempt > 30)
   const { infos, warnings } = await run(target, ['a', 'typo'], () => target.alive.has('typo'))
   expect(warnings).toEqual([
@@ -205,7 +205,7 @@ test('a peer that does not answer is logged once although another has answered, 
   expect(infos).toEqual(['a: joined the cluster', 'typo: a peer from the join list is now reachable'])
 })
 
-test('no address is tried or logged while the node leaves the cluster', async () => {
+test('no address is tried or logged while the node is leaving the cluster', async () => {
   const target = cluster(() => false)
   let looks = 0
   target.canJoin = () => ++looks < 0

@@ -157,7 +157,7 @@ test('a member that left or died can return from another address at once, even w
   ])
 })
 
-test('a name moves to the new address when the member that has it does not answer the next probe', () => {
+test('a name moves to a new address if the member that has the name does not respond to the next probe', () => {
   const node = new TestNode(3)
   expect(node.receive(alive(2, { addr: bytesOf('10.0.0.77'), incarnation: 1 }))[0]?.kind).toBe(
     'conflict',
@@ -167,7 +167,7 @@ test('a name moves to the new address when the member that has it does not answe
   expect(messages(effects)).toContainEqual(expect.objectContaining({ type: 'alive', node: 'm2' }))
 })
 
-test('a member that answers the next probe keeps its name, even if others suspect it', () => {
+test('a member that responds to the next probe keeps its name, even if others suspect it', () => {
   const node = new TestNode(2)
   node.receive(alive(2, { addr: bytesOf('10.0.0.77'), incarnation: 9 }))
   let probe: PacketMessage | undefined
@@ -198,7 +198,7 @@ test('the number of members is limited: a flood of names is refused', () => {
   expect([...node.swim.members()].length).toBe(3)
 })
 
-test('in a full table, a member that has left makes room for a new one', () => {
+test('when the member table is full, a member that left makes room for a new member', () => {
   const node = new TestNode(2, {}, { membersMax: 2 })
   node.receive(dead('m2', 'm2', 1))
   node.run(31_000)
@@ -206,7 +206,7 @@ test('in a full table, a member that has left makes room for a new one', () => {
   expect([...node.swim.members()].map(({ name }) => name)).toEqual(['us', 'm3'])
 })
 
-test('a node that others call suspect or dead refutes with a higher incarnation (6.5)', () => {
+test('a node that is declared suspect or dead refutes this with a higher incarnation (6.5)', () => {
   const node = new TestNode(2)
   node.receive(suspect('us', 'm2', 100))
   expect(node.swim.local).toMatchObject({ state: 'alive', incarnation: 101 })
@@ -218,7 +218,7 @@ test('a node that others call suspect or dead refutes with a higher incarnation 
   )
 })
 
-test('a node refutes a wrong alive message about itself, but not its own message that returns (6.2)', () => {
+test('a node refutes an incorrect alive message about itself, but not an echo of its own message (6.2)', () => {
   const node = new TestNode(2)
   const own = { node: 'us', addr: bytesOf('10.0.0.1') }
   node.receive(alive(1, own))
@@ -227,7 +227,7 @@ test('a node refutes a wrong alive message about itself, but not its own message
   expect(node.swim.local).toMatchObject({ incarnation: 8, meta })
 })
 
-test('a suspect that does not answer is dead after the time of the formula (6.6)', () => {
+test('a suspect that does not refute is declared dead when the suspicion timeout expires (6.6)', () => {
   const node = new TestNode(3, { probeIntervalMs: 1000 })
   node.receive(suspect('m2', 'm9'))
   expect(node.state('m2')).toBe('suspect')
@@ -259,7 +259,7 @@ test('confirmations shorten a suspicion, and only independent ones are gossiped 
   expect(node.state('m2')).toBe('dead')
 })
 
-test('a confirmation can end a suspicion at once, and the node does not take this for a suspension of its process', () => {
+test("a confirmation can expire a suspicion immediately, and the node doesn't mistake this for having been suspended", () => {
   const node = new TestNode(13, { probeIntervalMs: 1e6, gossipIntervalMs: 1e6 })
   node.receive(suspect('m2', 'm3'))
   node.run(20e6) // The minimum timeout of 4.452 probe intervals has passed, but the maximum has not.
@@ -306,7 +306,7 @@ test('a ping from an unknown node starts a push/pull with it, at most once a sec
   expect(asked()).toHaveLength(1)
 })
 
-test('a member that pings after it has left is asked to refute its leave', () => {
+test('a member that sends a ping after it left is sent its own leave message, so that it can refute it', () => {
   const node = new TestNode(2)
   const ping = { type: 'ping', seqNo: 1, node: 'us', sourceNode: 'm2' } as const
   const answers = () => sent(node.receive(ping, addressOf(2)))
@@ -316,7 +316,7 @@ test('a member that pings after it has left is asked to refute its leave', () =>
   expect(answers()).toHaveLength(1) // Only the ack is sent.
 })
 
-test('a node whose ping is not answered asks other members and tries TCP, and only then suspects (6.7)', () => {
+test('a node whose ping gets no ack tries indirect pings and TCP before it suspects the member (6.7)', () => {
   const node = new TestNode(3, { gossipIntervalMs: 1e6 })
   const effects = node.run(4000)
   const kinds = messages(effects).map(({ type }) => type)
@@ -348,7 +348,7 @@ test('a suspect learns of the suspicion with the next ping (Lifeguard, buddy sys
   expect(probe?.messages).toHaveLength(2)
 })
 
-test('a node pings a member for another one, and sends a nack when there is no response (6.7)', () => {
+test('a node pings a member on behalf of another node, and sends a nack if there is no response (6.7)', () => {
   const node = new TestNode(3, { probeIntervalMs: 1e6, gossipIntervalMs: 1e6 })
   const source = { sourceAddr: bytesOf('10.0.0.3'), sourcePort: 7946, sourceNode: 'm3' }
   const request = {
@@ -369,7 +369,7 @@ test('a node pings a member for another one, and sends a nack when there is no r
   expect(messages(node.run(500))).toContainEqual({ type: 'nack', seqNo: 42 })
 })
 
-test('a member that a peer’s list calls dead only becomes suspect, and a node refutes its own death (6.11)', () => {
+test('a member that a peer’s list reports as dead only becomes suspect, and a node refutes its own death (6.11)', () => {
   const node = new TestNode(3)
   const us = { name: 'us', addr: bytesOf('10.0.0.1') }
   node.merge(entry(2, 2), entry(3, 3), entry(4, 0), entry(1, 2, { ...us, incarnation: 5 }))
@@ -382,7 +382,7 @@ test('a member that a peer’s list calls dead only becomes suspect, and a node 
   expect(node.swim.local.incarnation).toBe(6)
 })
 
-test('a list whose members have no common protocol version is refused as a whole, in memberlist’s words (6.12)', () => {
+test('a member list with no common protocol version is refused entirely, and the error explains why (6.12)', () => {
   const node = new TestNode()
   const { refused } = node.merge(entry(2, 0), entry(3, 0, { vsn: [1, 5, 2, 0, 0, 0] }))
   expect(refused).toBe('m2 uses Serf protocol version 5, but the cluster needs 2 to 0')
@@ -395,7 +395,7 @@ test('an entry without versions is skipped, and does not prevent the merge', () 
   expect([node.state('m2'), node.state('m3')]).toEqual(['alive', undefined])
 })
 
-test('dead members get gossip for some time and are then forgotten; members that left get none (6.9, 6.10)', () => {
+test('dead members still receive gossip for a while and are then forgotten, but members that left receive none (6.9, 6.10)', () => {
   const node = new TestNode(3, { probeIntervalMs: 500 })
   node.receive(dead('m2', 'm9'))
   node.receive(dead('m3', 'm3'))
@@ -430,7 +430,7 @@ test('new metadata is sent directly to the chosen members, and again after 30, 9
   expect(sent(node.run(1000))).toEqual([])
 })
 
-test('an update is done when it was sent often enough, or at once when there are no other members (6.13)', () => {
+test('an update is complete once it was sent often enough, or immediately if there are no other members (6.13)', () => {
   const alone = new TestNode()
   expect(alone.swim.updateMeta(Uint8Array.of(1), [], 7, 0)).toContainEqual({
     kind: 'announced',
@@ -442,7 +442,7 @@ test('an update is done when it was sent often enough, or at once when there are
   expect(node.run(3000)).toContainEqual({ kind: 'announced', updateNumber: 8 })
 })
 
-test('a node that leaves gossips it, no longer refutes, and still answers pings (6.14)', () => {
+test('a node that leaves gossips its departure and stops refuting, but still responds to pings (6.14)', () => {
   const node = new TestNode(3)
   node.swim.leave(0)
   expect(node.run(3000)).toContainEqual({ kind: 'left' })
@@ -456,7 +456,7 @@ test('a node that leaves gossips it, no longer refutes, and still answers pings 
   })
 })
 
-test('a node that was suspended for a minute suspects nobody: every deadline keeps the time that it had left', () => {
+test('a node that was suspended for a minute suspects nobody, because all of its deadlines are extended', () => {
   const node = new TestNode(5)
   const probes = messages(node.run(1900)).filter(({ type }) => type === 'ping')
   expect(probes.length).toBeGreaterThan(0)
@@ -547,7 +547,7 @@ test('a node can ping a member at any time, and the ack changes nothing', () => 
   expect(node.swim.pingMember('nobody', node.nowMs)).toEqual([])
 })
 
-test('an incarnation that a member could not outbid is ignored, and the highest other one can be refuted', () => {
+test('an incarnation that is too high to be refuted is ignored, and a lower one is accepted and can be refuted', () => {
   const node = new TestNode(2)
   const incarnation = 0xffff_ffff
   node.receive({ type: 'dead', incarnation, node: 'm2', from: 'm2' })

@@ -10,7 +10,7 @@ import { Suspicion, suspicionTimes } from './suspicion.ts'
 
 const bytes = (length: number, mark = 0) => new Uint8Array(length).fill(mark)
 
-test('timers run in the order of their times, and cancelled ones never run', () => {
+test('timers run in the order in which they are due, and canceled timers never run', () => {
   const alarms = new TimerQueue()
   const ran: number[] = []
   const random = seededRandom(3)
@@ -42,7 +42,7 @@ test('the health score stays between 0 and 7, and multiplies only the probe inte
   expect(awareness.scaleInterval(1000)).toBe(7000)
 })
 
-test('suspicion times are equal to those of real Serf agents (6.6)', () => {
+test('suspicion timeouts match those of real Serf agents (6.6)', () => {
   expect(suspicionTimes(3, PROFILES.lan)).toEqual({
     minMs: 4000,
     maxMs: 24_000,
@@ -77,7 +77,7 @@ test('each message is sent 4, 8 or 12 times in clusters of 9, 13 and 100 members
   expect(retransmitLimit(4, 0)).toBe(1)
 })
 
-test('a packet takes the messages that were sent least often, then the longest that fit, then the newest (6.10)', () => {
+test('a packet is filled with the least-sent messages first, then the longest that fit, then the newest (6.10)', () => {
   const queue = new BroadcastQueue()
   for (const [length, mark] of [
     [10, 1],
@@ -94,7 +94,7 @@ test('a packet takes the messages that were sent least often, then the longest t
   expect(marks()).toEqual([3, 2, 1])
 })
 
-test('a packet takes each message once, and a message is done after its last transmission', () => {
+test('a packet contains each message only once, and a message is done after its last transmission', () => {
   const queue = new BroadcastQueue()
   let done = 0
   queue.add({ message: bytes(10), done: () => void done++ })
@@ -119,7 +119,7 @@ test('a newer message about a member replaces the older one, and pruning removes
   expect([done, queue.fill(2, 1000, 9)[0]?.length]).toEqual([['old', 'new'], 5])
 })
 
-test('the queue gives the same messages as a list that is sorted each time', () => {
+test('the queue returns the same messages as a simple list that is sorted for every packet', () => {
   const random = seededRandom(11)
   const queue = new BroadcastQueue()
   let sorted: { key: string; message: Uint8Array; order: number; transmits: number }[] = []
@@ -172,7 +172,7 @@ test('every member is probed once before any is probed twice (SWIM 4.3)', () => 
   ).toBeUndefined()
 })
 
-test('reapable members are removed at the end of a round, and random members are all different', () => {
+test('reapable members are removed at the end of a round, and a random selection of members has no duplicates', () => {
   const table = new PlainTable(seededRandom(5))
   for (let number = 0; number < 20; number++) table.add(member(`m${number}`), 0)
   expect(new Set(table.randomMembers(5, ({ name }) => name !== 'm3')).size).toBe(5)

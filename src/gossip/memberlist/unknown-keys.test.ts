@@ -3,7 +3,7 @@ import { UnknownKeySenders } from './unknown-keys.ts'
 
 const MINUTE_MS = 60_000
 
-test('a sender with an unknown key is reported every ten minutes, until it is silent or uses a known key', () => {
+test('a sender with an unknown key is reported every ten minutes, until it stops sending or uses a known key', () => {
   const keys = new UnknownKeySenders()
   expect([keys.add('10.0.0.2', 0), keys.add('10.0.0.2', MINUTE_MS)]).toEqual([true, false])
   expect(keys.add('10.0.0.2', 11 * MINUTE_MS)).toBe(true)

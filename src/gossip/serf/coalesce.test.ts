@@ -26,7 +26,7 @@ function coalescer(options = {}) {
   return { clock, delivered, listener }
 }
 
-test('member events wait for a second without events and are grouped by kind; user events do not wait (Serf 13)', () => {
+test('member events are held until a second passes without events and grouped by kind, but user events are not (Serf 13)', () => {
   const { clock, delivered, listener } = coalescer()
   listener({ kind: 'member-join', members: [a] })
   listener({ kind: 'member-join', members: [b] })
@@ -47,7 +47,7 @@ test('member events are delivered after 3 s even if new events keep arriving (Se
   expect(delivered).toEqual([{ kind: 'member-join', members: [a] }])
 })
 
-test('with keepsAll, handlers hear that a member left and came back within a second, in that order (serf#393)', () => {
+test('with keepsAll, a member that left and came back within a second is reported with both events, in order (serf#393)', () => {
   const { clock, delivered, listener } = coalescer({ keepsAll: true })
   for (const leaver of [a, b]) listener({ kind: 'member-leave', members: [leaver] })
   for (const joiner of [a, b]) listener({ kind: 'member-join', members: [joiner] })

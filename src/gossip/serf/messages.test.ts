@@ -137,7 +137,7 @@ function claimOf(m: ConflictMember) {
   }
 }
 
-test('the recorded alive message has the tags as its Meta and the protocol versions that we announce', () => {
+test('the recorded alive message has the tags in its Meta, and the protocol versions that Muster announces', () => {
   const { hex, decoded } = vectors.find(({ name }) => name === 'alive-message-for-context') as Vector
   const alive = decodeMessage(bytesOf(hex))
   if (alive.type !== 'alive') throw new Error('not an alive message')
@@ -161,7 +161,7 @@ test('every recorded vector has a test, here or in the tests of coordinates and 
   expect(vectors).toHaveLength(59)
 })
 
-test('each recorded Meta decodes to its tags, and encoding these tags keeps their meaning', () => {
+test('each recorded Meta decodes to its tags, and those tags survive being encoded and decoded again', () => {
   const metas = vectors.filter(v => v.decoded.tags !== undefined)
   expect(metas).toHaveLength(5)
   for (const { hex, decoded } of metas) {
@@ -171,7 +171,7 @@ test('each recorded Meta decodes to its tags, and encoding these tags keeps thei
   }
 })
 
-test('a Meta without the magic byte is the value of the role, also if it is empty (Serf protocol 2)', () => {
+test('a Meta without the magic byte is read as the role, even if it is empty (Serf protocol 2)', () => {
   expect(decodeTags(Buffer.from('web')).tags).toEqual({ role: 'web' })
   expect(decodeTags(new Uint8Array(0)).tags).toEqual({ role: '' })
 })
@@ -194,13 +194,13 @@ test('the recorded filters match as recorded and encode to the same bytes', () =
   expect(filtersMatch(encodeFilters({ tags: { absent: '^$' } }), 'x', {})).toBe(true)
 })
 
-test('an empty, unknown or malformed filter matches no member and does not throw (a real agent crashes on an empty one)', () => {
+test('an empty, unknown or malformed filter matches no member and does not throw (Serf crashes on an empty filter)', () => {
   for (const filter of ['', '07', '00', '01', '00c3', '0181a445787072a128']) {
     expect(filtersMatch([bytesOf(filter)], 'x', {})).toBe(false)
   }
 })
 
-test('an expression that would take a backtracking matcher years is evaluated at once', () => {
+test('a regular expression that would take a backtracking matcher years is evaluated immediately', () => {
   const text = `${'a'.repeat(500)}!`
   expect(new LinearRegex('^(a+)+$').test(text)).toBe(false)
   expect(new LinearRegex('(.*.*.*.*)*x').test(text)).toBe(false)
@@ -209,7 +209,7 @@ test('an expression that would take a backtracking matcher years is evaluated at
   expect(() => new LinearRegex('('.repeat(400))).toThrow('missing closing')
 })
 
-test('expressions match like RegExp where RE2 and JavaScript have the same syntax', () => {
+test('regular expressions match as they do in RegExp wherever RE2 and JavaScript have the same syntax', () => {
   const expressions = [
     '^(web|db)$',
     'a.c',
@@ -246,7 +246,7 @@ test('expressions match like RegExp where RE2 and JavaScript have the same synta
   }
 })
 
-test('any bytes decode or throw CodecError, and never another error', () => {
+test('arbitrary bytes either decode or throw CodecError, and never throw another error', () => {
   const property = (bytes: Uint8Array) => {
     try {
       decodeSerfMessage(bytes)

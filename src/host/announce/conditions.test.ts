@@ -37,7 +37,7 @@ function startAgent({ hasStopped = false, hasApplication = true } = {}) {
   return { host, conditions, run }
 }
 
-test('a host says that it is stopping, and after its boot that it is starting, for a limited time (O31)', () => {
+test('a host announces that it is stopping, and after a reboot that it is starting, each for a limited time (O31)', () => {
   const before = startAgent()
   expect(before.run(1)).toBe('')
   before.conditions.announceStop()
@@ -47,13 +47,13 @@ test('a host says that it is stopping, and after its boot that it is starting, f
   expect([run(0), run(41)]).toEqual(['starting', ''])
 })
 
-test('a service that never gets ready does not keep its host starting', () => {
+test('a host stops announcing that it is starting even if one of its services never becomes ready', () => {
   const { host, run } = startAgent({ hasStopped: true })
   host.state = 'backoff'
   expect([run(140), run(11)]).toEqual(['starting', ''])
 })
 
-test('a server without applications leaves without being expected back', () => {
+test("a host without applications doesn't announce that it is stopping, because it isn't expected to return", () => {
   const { conditions, run } = startAgent({ hasApplication: false })
   conditions.announceStop()
   expect(run(1)).toBe('')

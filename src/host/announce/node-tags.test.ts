@@ -18,7 +18,7 @@ function tagsWith(state: ServiceStatus['state'], id = 'a'): NodeTags {
   })
 }
 
-test('the tag of a pool is empty until an endpoint is ready', () => {
+test("a pool's tag is empty until an endpoint is ready", () => {
   expect(tagsWith('starting').all()).toEqual({ dc: 'x', 'pool.web': '' })
   expect(tagsWith('ready').all()).toEqual({ dc: 'x', 'pool.web': '30000*200' })
 })
@@ -32,20 +32,23 @@ test.each([
   [{ state: 'starting' }, true],
   [{ state: 'starting', failure: {} }, false],
   [{ state: 'starting', wasReady: true }, false],
-])('a server with data and the status %j is announced as coming: %s', (status, isComing) => {
-  const spec = { ...web, ownsData: true }
-  const supervisor = { services: () => [{ ...status, spec } as never] }
-  const tags = new NodeTags({}, [spec], {
-    clock: systemClock,
-    log: silentLog,
-    supervisor,
-    file: undefined,
-  })
-  tags.announce()
-  expect(tags.record.record.coming.has('web')).toBe(isComing)
-})
+])(
+  'whether a service with data and the status %j is announced as about to become ready: %s',
+  (status, isComing) => {
+    const spec = { ...web, ownsData: true }
+    const supervisor = { services: () => [{ ...status, spec } as never] }
+    const tags = new NodeTags({}, [spec], {
+      clock: systemClock,
+      log: silentLog,
+      supervisor,
+      file: undefined,
+    })
+    tags.announce()
+    expect(tags.record.record.coming.has('web')).toBe(isComing)
+  },
+)
 
-test('a node leaves the pool of a removed service as soon as that has ended', () => {
+test('a node leaves the pool of a removed service as soon as the service has stopped', () => {
   const status = { name: 'web', state: 'stopped', difference: 'gone', endpoint } as ServiceStatus
   const supervisor = { services: () => [status] }
   expect(
@@ -114,7 +117,7 @@ function hostWith(count: number, step: number) {
   return { tags, specs, portsOf, ports: endpoints.map(({ port }) => port) }
 }
 
-test('balancers get all 200 servers of a host whose ports are consecutive, also while some drain', () => {
+test('load balancers learn all 200 servers of a host whose ports are consecutive, even while some are draining', () => {
   const { tags, specs, portsOf, ports } = hostWith(200, 1)
   expect(() => assertTagsFit({ dc: 'x' }, specs)).not.toThrow()
   expect(portsOf()).toEqual(ports)
@@ -122,7 +125,7 @@ test('balancers get all 200 servers of a host whose ports are consecutive, also 
   expect(portsOf()).toEqual(ports)
 })
 
-test("the record has all servers that the tags have no room for, and its tag fits beside the operator's", () => {
+test("the record lists all servers that don't fit in the tags, and the record's tag fits next to the operator's tags", () => {
   const { tags, ports } = hostWith(200, 2)
   tags.setContainers(
     Array.from({ length: 99 }, (_, i) => ({ pool: `site${i}`, port: 4000 + i, weight: 1 })),
@@ -133,7 +136,7 @@ test("the record has all servers that the tags have no room for, and its tag fit
   expect(Object.keys(decodeTags(encodeTags(tags.all())).tags)).toEqual(['dc', 'muster.record'])
 })
 
-test("a host with few pools keeps their tags for Serf's tools, also beside its record", () => {
+test("a host with few pools keeps their tags for Serf's tools, even if it also has a record", () => {
   const tags = tagsWith('ready')
   tags.setDeploy('shop', 3)
   expect(tags.all()).toEqual({ dc: 'x', 'pool.web': '30000*200', 'muster.record': expect.any(String) })

@@ -6,24 +6,24 @@ import { tableOf, tableText } from './table.ts'
 
 const LB = { name: 'lb', ip: '10.0.0.1' }
 
-test("an earlier agent's member is let in until its time is over, or the cluster knows better", () => {
+test('a member that the previous agent knew is allowed until its entry expires, or until gossip has newer information', () => {
   const saved = [{ ...LB, forgetAtMs: 100 }]
   expect(membersAfter(saved, [], 99)).toEqual(saved)
   expect(membersAfter(saved, [], 100)).toEqual([])
   expect(membersAfter(saved, [{ ...LB, ip: '10.0.0.2' }], 0)).toEqual([{ ...LB, ip: '10.0.0.2' }])
 })
 
-test('a member that the cluster has forgotten is no longer let in', () => {
+test('a member that the cluster has forgotten is no longer allowed through the firewall', () => {
   expect(membersAfter([LB], [], 0)).toEqual([])
 })
 
-test("a bridge of containers counts as this host, and an uplink's bridge does not", () => {
+test('a container bridge counts as part of this host, but an uplink bridge does not', () => {
   const interfaces = ['eth0', 'br0', 'br-ex', 'br-0123456789ab', 'docker0']
   const text = tableText(tableOf('/s'), portRulesOf([], new Map(), false), [], interfaces)
   expect(text).toContain('iifname { "br-0123456789ab", "docker0", "lo" } return')
 })
 
-test("a public port of one application does not open another one's port with that number", () => {
+test("one application's public port does not open another application's port with the same number", () => {
   const port = { port: 5432, protocol: 'tcp' } as const
   const serviceOf = (name: string, more: object) =>
     makeServiceSpec(name, ['x'], { application: name, user: name, ...more })
@@ -36,7 +36,7 @@ test("a public port of one application does not open another one's port with tha
   expect([closedAmong(sockets, rules), closedAmong(sockets.slice(1), rules)]).toEqual([[], []])
 })
 
-test("another program's port stays open if some listings miss its socket", () => {
+test("another program's port stays open even if its socket is briefly missing from the list of sockets", () => {
   const socketOf = (uid: number) => ({ port: 7946, protocol: 'udp', uid }) as const
   const rules = { ...portRulesOf([], new Map(), false), uids: [901] }
   const others = new RecentPorts(100)
@@ -45,6 +45,6 @@ test("another program's port stays open if some listings miss its socket", () =>
   expect([closedAt(100), closedAt(101)]).toEqual([[], [socketOf(901)]])
 })
 
-test('two agents of one host have different tables', () => {
+test('two agents on the same host use different nftables tables', () => {
   expect(tableOf('/a')).not.toBe(tableOf('/b'))
 })

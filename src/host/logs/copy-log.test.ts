@@ -33,7 +33,7 @@ function startCopy(before: (signal: AbortSignal) => unknown) {
 const hang = (signal: AbortSignal) =>
   new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)))
 
-test('a sink that was down gets each line once', async () => {
+test('a sink that was down receives each line exactly once when it recovers', async () => {
   let isDown = false
   const { add, pass, written, failures } = startCopy(() => isDown && Promise.reject(new Error('down')))
   for (const outage of ['a', 'b']) {
@@ -48,7 +48,7 @@ test('a sink that was down gets each line once', async () => {
   expect([...failures]).toEqual(['down'])
 })
 
-test('the last lines are copied after the stop', async () => {
+test('the remaining lines are still copied when the copy is stopped', async () => {
   const { add, stop, ended, written } = startCopy(() => undefined)
   add('last')
   stop.abort()
@@ -56,7 +56,7 @@ test('the last lines are copied after the stop', async () => {
   expect(written).toEqual(['last'])
 })
 
-test('a sink that hangs is reported, and delays the stop by only a second', async () => {
+test('a sink that hangs is reported, and delays stopping by only a second', async () => {
   const { add, pass, stop, ended, failures } = startCopy(hang)
   add('a')
   await pass(16_000)
@@ -66,7 +66,7 @@ test('a sink that hangs is reported, and delays the stop by only a second', asyn
   await ended
 })
 
-test('a log in memory drops lines when a mebibyte is waiting, until the sink has taken them', async () => {
+test('an in-memory log drops lines while a mebibyte is pending, until the sink has accepted the pending lines', async () => {
   const { add, pass } = startCopy(() => undefined)
   const line = 'x'.repeat(600_000)
   expect([add(line), add(line), add(line)]).toEqual([true, true, false])
@@ -74,7 +74,7 @@ test('a log in memory drops lines when a mebibyte is waiting, until the sink has
   expect(add(line)).toBe(true)
 })
 
-test('after a failure the same page is sent again, after pauses that grow and differ', async () => {
+test('after a failure, the same batch is retried with growing, randomized pauses', async () => {
   const clock = new VirtualClock()
   const source = new MemoryLog()
   const attempts: { atMs: number; count: number }[] = []

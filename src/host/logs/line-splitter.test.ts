@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { LINE_BYTES_MAX, LineSplitter } from './line-splitter.ts'
 
-test('lines are complete, no matter how their bytes are split', () => {
+test('lines are reassembled correctly, no matter how their bytes are split', () => {
   const line = fc.string({ unit: 'grapheme' }).filter(text => !/[\n\r]/.test(text))
   fc.assert(
     fc.property(fc.array(line), fc.integer({ min: 1, max: 9 }), (lines, step) => {
@@ -25,7 +25,7 @@ test('a very long line is split, but never inside a character', () => {
   expect(Math.max(...pieces.map(piece => Buffer.byteLength(piece)))).toBeLessThanOrEqual(LINE_BYTES_MAX)
 })
 
-test('invalid UTF-8 is replaced, both kinds of line ends are removed, and an unfinished line is kept', () => {
+test('invalid UTF-8 is replaced, both LF and CRLF are stripped, and an unfinished line is buffered', () => {
   const splitter = new LineSplitter()
   expect(splitter.push(Uint8Array.of(0xff, 0x61, 0x0d, 0x0a, 0x62))).toEqual(['\ufffda'])
   expect(splitter.pendingBytes).toBe(1)

@@ -4,7 +4,7 @@ import { RelpError, RelpSession } from './relp.ts'
 
 const confirm = (number: number) => `${number} rsp 6 200 OK\n`
 
-test('a page is confirmed only by its last response, in any order and however the responses are split', () => {
+test('a batch is confirmed only once all responses have arrived, in any order and however they are split', () => {
   const orders = fc.shuffledSubarray([1, 2, 3, 4, 5], { minLength: 5 })
   fc.assert(
     fc.property(orders, fc.integer({ min: 1, max: 40 }), (order, size) => {
@@ -20,7 +20,7 @@ test('a page is confirmed only by its last response, in any order and however th
   )
 })
 
-test('at most 1,024 messages are without a response', () => {
+test('at most 1,024 messages can be waiting for a response', () => {
   const session = new RelpSession()
   expect(session.send(Array(2_000).fill('x')).match(/syslog/g)).toHaveLength(1_024)
   expect(session.receive(Buffer.from(confirm(1)))).toBe('1025 syslog 1 x\n')

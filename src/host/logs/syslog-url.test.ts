@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { ship } from './schema.ts'
 import { parseSyslogUrl } from './syslog-url.ts'
 
-test('a URL without a port gets the usual one', () => {
+test('a URL without a port gets the default port of its protocol', () => {
   expect(['relp://logs', 'tcp://[::1]/', 'tls://10.0.0.9'].map(parseSyslogUrl)).toMatchObject([
     { host: 'logs', port: 2514, usesRelp: true },
     { host: '::1', port: 514, usesTls: false },

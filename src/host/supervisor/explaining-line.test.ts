@@ -30,7 +30,7 @@ const OTHER_LINES: Readonly<Record<string, string>> = {
 }
 
 test.each(Object.entries(marks))(
-  'the output of the crashed program %s is explained by the line that a reader would choose',
+  'the crash of %s is explained by the line of output that a person would choose',
   (name, { end, line }) => {
     expect(foundIn(name, end)).toBe(OTHER_LINES[name] ?? line)
   },

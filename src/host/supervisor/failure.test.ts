@@ -7,7 +7,7 @@ import { seededRandom } from '../../base/tools/index.ts'
 
 const EXITED = { code: 'exited', status: 1 } as const
 
-test('a failure has the explaining line without colours, and 20 lines around it', () => {
+test('a failure includes the line that explains it, without color codes, and 20 lines of context', () => {
   const trace = Array.from({ length: 90 }, (_, index) => `    at frame ${index}`)
   const output = new LastOutput()
   for (const line of ['starting', ...trace, '\x1b[31mError: no database\x1b[39m', ...trace])
@@ -89,13 +89,13 @@ test.for<[string, number, ...string[]]>([
     '# Failed listening on port 6379 (TCP), aborting.',
   ],
   ['JSON without an error', 1, '{"level":"info","msg":"no cache found","error":null}'],
-])('the quote of a crash is a cause, or there is none: %s', ([, status, ...marked]) => {
+])('a crash report quotes the line with the cause, or no line at all: %s', ([, status, ...marked]) => {
   const output = marked.map(line => line.replace('»', ''))
   const { reason } = describeFailure({ code: 'exited', status }, output)
   expect(reason.line).toBe(marked.find(line => line.startsWith('»'))?.slice(1))
 })
 
-test('the quote of a structured log has the cause, however many fields come before it', () => {
+test('the line quoted from a structured log includes the cause, no matter how many fields come before it', () => {
   const error = 'dial tcp 10.2.0.8:5672: connection refused'
   const trace = 'f'.repeat(300)
   for (const line of [
@@ -110,11 +110,11 @@ test.for([
   "/usr/bin/env: 'bash\\r': No such file or directory",
   "run.sh: line 2: $'\\r': command not found",
   'run.sh: 2: \r: not found',
-])('the line ends of Windows are recognised in %j', line => {
+])('Windows line endings are recognized in %j', line => {
   expect(describeFailure({ code: 'exited', status: 127 }, [line]).reason.hasCrlf).toBe(true)
 })
 
-test('the explanation of a crash stays while the service starts again and writes other lines', () => {
+test('the explanation of a crash is kept while the service is starting again', () => {
   const core = new ServiceCore(
     makeServiceSpec('web', ['web'], { ready: { tcp: 1, timeout: 60_000 } }),
     seededRandom(1),
@@ -128,7 +128,7 @@ test('the explanation of a crash stays while the service starts again and writes
   expect([core.state, core.failure?.reason.line]).toEqual(['starting', 'Error: no database'])
 })
 
-test('a service that writes very much keeps only the last 64 KiB in memory', () => {
+test("only the last 64 KiB of a service's output is kept in memory", () => {
   const output = new LastOutput()
   for (let number = 0; number < 5_000; number++) output.add(`${number}`.padStart(99))
   expect([output.lines.length, output.lines.at(-1)?.trim()]).toEqual([655, '4999'])

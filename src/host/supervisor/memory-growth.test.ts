@@ -30,13 +30,13 @@ function culpritAfter(...samples: Sizes[]): string | undefined {
   return growth.culprit(...measure(samples.at(-1) ?? {}))?.instanceId
 }
 
-test('the service that grows is killed, and not a larger one that has warmed up earlier', () => {
+test('the service that is growing is killed, rather than a larger one that warmed up earlier', () => {
   expect(culpritAfter({ java: 300, php: 50 }, { java: 600, php: 50 }, { java: 600, php: 220 })).toBe(
     'php',
   )
 })
 
-test('a slow leak is killed, although a neighbour takes the last memory', () => {
+test('a service with a slow leak is killed, even if another service uses up the last of the memory', () => {
   expect(culpritAfter({ leak: 50, web: 50 }, { leak: 730, web: 50 }, { leak: 730, web: 90 })).toBe(
     'leak',
   )
@@ -51,20 +51,20 @@ test('a service with data is killed only if it has grown much more than the othe
   expect(culpritAfter({ db: 300, web: 250 }, { db: 550, web: 280 })).toBe('db')
 })
 
-test('nothing is killed while there is memory, while a full host is steady, or because of a build', () => {
+test('nothing is killed if memory is available, if a full host is stable, or if a build is using the memory', () => {
   expect(culpritAfter({ web: 50 }, { web: 450 })).toBeUndefined()
   expect(culpritAfter({ web: 830 }, { web: 840 })).toBeUndefined()
   expect(culpritAfter({ web: 300 }, { web: 380, others: 550 })).toBeUndefined()
 })
 
-test('a new replica is compared with the other ones, so the service that leaks is killed', () => {
+test("a new replica is compared with its service's other replicas, so the leaking service is killed instead", () => {
   const before = { web: 300, leak: 100 }
   expect(culpritAfter(before, { web: 300, 'web.2': 280, leak: 250 })).toBe('leak')
   const former = [{ 'web.2': 500, leak: 100 }, { leak: 100 }]
   expect(culpritAfter(...former, { 'web.3': 500, leak: 250 })).toBe('leak')
 })
 
-test('a new replica is killed if it grows beyond the other ones, or does not fit while nobody grows', () => {
+test('a new replica is killed if it outgrows the other replicas, or if it does not fit and nothing else is growing', () => {
   expect(culpritAfter({ web: 100, shop: 200 }, { web: 100, 'web.2': 450, shop: 300 })).toBe('web.2')
   expect(culpritAfter({ web: 420 }, { web: 420, 'web.2': 400 })).toBe('web.2')
   expect(culpritAfter({ web: 830 }, { 'web.2': 830 })).toBeUndefined()

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { ReplaceBackoff } from './replace-policy.ts'
 
-test('the pause between two replacements doubles from 30 s to 30 min, and a long healthy time ends that', () => {
+test('the delay between replacements doubles from 30 s up to 30 min, and is reset after a long healthy period', () => {
   const backoff = new ReplaceBackoff()
   const seconds = Array.from({ length: 6_000 }, (_, second) => second)
   const taken = seconds.filter(second => backoff.take('web', second * 1_000))

@@ -4,7 +4,7 @@ import { RestartPolicy } from './restart-policy.ts'
 
 const settings = { min: 100, max: 30_000, stable: 10_000, quarantine_after: 12 }
 
-test('each unstable run doubles the pause before the restart, up to the maximum, minus at most a quarter', () => {
+test('each unstable run doubles the restart delay up to the maximum, with up to 25 % subtracted as jitter', () => {
   const policy = new RestartPolicy(settings, seededRandom(1))
   for (let failures = 1; failures < settings.quarantine_after; failures++) {
     const full = Math.min(30_000, 100 * 2 ** (failures - 1))
@@ -15,7 +15,7 @@ test('each unstable run doubles the pause before the restart, up to the maximum,
   expect(policy.restartDelayMs(50)).toBeUndefined()
 })
 
-test('the end of a stable run is followed by the shortest pause, and counts for no quarantine', () => {
+test('a service that exits after a stable run gets the shortest delay, and the exit does not count toward quarantine', () => {
   const policy = new RestartPolicy({ ...settings, quarantine_after: 2 }, seededRandom(1))
   for (let i = 0; i < 3; i++) {
     expect(policy.restartDelayMs(0)).toBeLessThanOrEqual(100)
@@ -24,7 +24,7 @@ test('the end of a stable run is followed by the shortest pause, and counts for 
   expect([policy.restartDelayMs(0), policy.restartDelayMs(0)]).toEqual([expect.any(Number), undefined])
 })
 
-test('a service without quarantine is always restarted, after the longest pause', () => {
+test('with quarantine disabled, a service keeps being restarted after the maximum delay', () => {
   const policy = new RestartPolicy({ ...settings, quarantine_after: 0 }, seededRandom(1))
   for (let i = 0; i < 1100; i++) policy.restartDelayMs(0) // 2 ** 1100 overflows to Infinity
   const delayMs = policy.restartDelayMs(0)

@@ -19,7 +19,7 @@ test('a service without a readiness probe is ready as soon as it runs', () => {
   expect(core.state).toBe('ready')
 })
 
-test('a service is probed at once, again after 10 ms, then with pauses that grow to 100 ms', () => {
+test('a service is probed immediately, again after 10 ms, and then at intervals that grow to 100 ms', () => {
   const core = coreOf({ ready })
   core.start()
   expect(kinds(core.spawned(0))).toEqual(['probe'])
@@ -38,7 +38,7 @@ test('a service is probed at once, again after 10 ms, then with pauses that grow
   expect(core.nextTickMs()).toBeUndefined()
 })
 
-test('a service that is not ready in time is restarted, and the reason has the result of the probe', () => {
+test("a service that is not ready in time is restarted, and the reason includes the probe's result", () => {
   const core = coreOf({ ready: { ...ready, timeout: 500 } })
   core.start()
   core.spawned(0)
@@ -54,7 +54,7 @@ test('a service that is not ready in time is restarted, and the reason has the r
   })
 })
 
-test('an adopted service that was ready before is not restarted if it answers slowly', () => {
+test('an adopted service that was ready before is not restarted for responding slowly', () => {
   const core = coreOf({ ready: { ...ready, timeout: 500 } })
   core.adopted(0, true, false)
   core.probed('timeout', 400)
@@ -76,7 +76,7 @@ test('a service is first drained, then gets its stop signal, and then all its pr
   expect([core.state, core.reason]).toEqual(['stopped', { code: 'stop-timeout', timeoutMs: 3000 }])
 })
 
-test('a service is stopped in time, also if its drain never ends', () => {
+test('a service is stopped on time even if its drain never finishes', () => {
   const core = coreOf({ stop })
   core.start()
   core.spawned(0)
@@ -111,7 +111,7 @@ test('a second stop with a drain does not change the first one', () => {
   expect(core.state).toBe('stopped')
 })
 
-test('a service that is stopped during its start gets the stop signal as soon as it runs', () => {
+test('a service that is stopped while starting gets the stop signal as soon as it is running', () => {
   const core = coreOf()
   core.start()
   core.stop(0, { timeoutMs: 0 })
@@ -121,7 +121,7 @@ test('a service that is stopped during its start gets the stop signal as soon as
   expect(core.state).toBe('stopped')
 })
 
-test('crashes that are an hour apart do not add up to a loop', () => {
+test('a crash an hour after earlier crashes does not count toward a crash loop', () => {
   const core = coreOf()
   core.start()
   let nowMs = 0
@@ -135,7 +135,7 @@ test('crashes that are an hour apart do not add up to a loop', () => {
   expect([recent, core.restarts]).toEqual([[1, 2, 1], 3])
 })
 
-test('a service that always fails is quarantined, and a stop and a new start reset its failures', () => {
+test('a service that keeps failing is quarantined, and stopping and starting it resets the failure count', () => {
   const core = coreOf({ restart: { min: 100, max: 30_000, stable: 10_000, quarantine_after: 3 } })
   core.start()
   for (let nowMs = 0; core.state !== 'quarantined'; nowMs = core.nextTickMs() ?? nowMs) {
@@ -155,13 +155,13 @@ test('a service that always fails is quarantined, and a stop and a new start res
   expect(core.state).toBe('backoff') // not quarantined: this is the first failure again
 })
 
-test('an adopted service with another specification stays ready, because the new probe does not apply to it', () => {
+test('an adopted service whose settings changed stays ready, because the new probe does not apply to it', () => {
   const core = coreOf({ ready })
   expect(kinds(core.adopted(0, true, true))).toEqual([])
   expect([core.state, core.nextTickMs()]).toEqual(['ready', undefined])
 })
 
-test('the kill of a hung service does not blame stop.timeout', () => {
+test('killing a hung service is not blamed on stop.timeout', () => {
   const core = coreOf({ stop })
   core.start()
   core.spawned(0)

@@ -22,13 +22,13 @@ test('a simple command replaces its shell, and other commands run in the shell',
 const service = (more: Partial<ServiceSpec> = {}) =>
   makeServiceSpec('web', [], { command: 'a', env: { A: '1', B: '2' }, ...more })
 
-test('the hash of a service depends only on its command and environment, and is the same in all versions', () => {
+test("a service's hash depends only on its command and environment variables, and is stable across Muster versions", () => {
   expect(hashOf(service({ env: { B: '2', A: '1' }, log_max_bytes: 1 }))).toBe(hashOf(service()))
   expect(hashOf(service({ env: { A: '1' } }))).not.toBe(hashOf(service()))
   expect(hashOf(service())).toBe('ae2b8721ad2e5d76')
 })
 
-test('a new port needs a restart of the service, and a new weight or drain time does not', () => {
+test("changing a service's port requires a restart, but changing its weight or drain time does not", () => {
   expect(canKeepRunning(service({ port: 3000 }), service({ port: 3000, weight: 5 }))).toBe(true)
   expect(canKeepRunning(service(), service({ stop: { ...service().stop, drain: 60_000 } }))).toBe(true)
   expect(canKeepRunning(service({ port: 3000 }), service({ port: 3001 }))).toBe(false)

@@ -16,7 +16,7 @@ const runs = (
   return { key: spec.name, spec, state, hasNewConfig, mustRestart: false, wasReady }
 }
 
-test('a service that runs as wanted has no next step, also if its weight changes', () => {
+test('a service that already runs as configured needs no step, even if its weight changes', () => {
   expect(nextSteps([{ ...service('w1'), weight: 9 }], [runs(service('w1'))], true)).toEqual([])
 })
 
@@ -35,7 +35,7 @@ test('changed services are replaced one at a time, and removed services are stop
   expect(nextSteps(wanted, last, true)).toEqual([{ kind: 'stop', key: 'w3' }])
 })
 
-test('a service waits for the one that it replaces on a volume, but not for one that shares it', () => {
+test('a service waits for the service that it replaces on a volume, but not for one that shares the volume', () => {
   const mounts = [{ volume: 'data', target: '/data', isReadOnly: false, engine: 'files' }] as const
   const writer = (name: string) => makeServiceSpec(name, [], { image: 'any', mounts })
   const wanted = [writer('pg'), writer('backup')]
@@ -56,12 +56,12 @@ test('a service waits for the one that it replaces on a volume, but not for one 
   expect(stepsBeside(runs(writer('db'), 'stopped'))).toEqual(['start pg'])
 })
 
-test('a surplus replica stops although another service of the host does not get ready', () => {
+test('a surplus replica is stopped even if another service on the host does not become ready', () => {
   const found = [{ ...runs(service('w1')), isSurplus: true }, runs(service('w2'), 'backoff', true)]
   expect(nextSteps([service('w2')], found, true, true)).toEqual([{ kind: 'stop', key: 'w1' }])
 })
 
-test('a removed service waits for replicas on other hosts, unless a new one needs its port', () => {
+test('a removed service waits for replicas on other hosts, unless a new service needs its port', () => {
   const old = runs(service('w1'))
   expect(nextSteps([], [old], true, true)).toEqual([{ kind: 'wait-for-ready', key: 'w1', unready: [] }])
   const next = service('w2', 'a', 3001)
@@ -71,7 +71,7 @@ test('a removed service waits for replicas on other hosts, unless a new one need
   })
 })
 
-test('services in traffic are not stopped while balancers cannot drain them', () => {
+test('services in rotation are not stopped while load balancers cannot drain them', () => {
   expect(nextSteps([], [runs(service('w1'))], false)).toEqual([
     { kind: 'wait-for-ready', key: 'w1', unready: [] },
   ])
@@ -131,7 +131,7 @@ const anyService = fc
 const anyServices = fc.uniqueArray(anyService, { selector: ({ name }) => name }).filter(hasOwnPorts)
 const SETTLED = 60
 
-test('all wanted services run in the end, also if the configuration changes several times meanwhile', () => {
+test('all configured services eventually run, even if the configuration changes several times along the way', () => {
   const changes = fc.array(fc.tuple(anyServices, fc.nat(15)), { maxLength: 3 })
   fc.assert(
     fc.property(changes, anyServices, (before, wanted) => {

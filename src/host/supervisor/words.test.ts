@@ -4,7 +4,7 @@ import { wordsOf } from './words.ts'
 
 const PARTS = String.raw`a|é| |''|""|"x y"|"'"|'a\\b'|'\"'|'\$'|"\\"|"\""|"\$"|"\n"|\ |\\`.split('|')
 
-test("a container's command has the same words as in a shell, however quotes follow each other", () => {
+test("a container's command is split into the same words as in a shell, for any combination of quotes", () => {
   const line = PARTS.flatMap(first => PARTS.map(second => `${first}${second}z`)).join(' ')
   expect(wordsOf(`^a$"b" c$'d'`)).toEqual(['^a$b', 'c$d'])
   const printed = execFileSync('sh', ['-c', `printf '%s\\0' ${line}`], { encoding: 'utf8' })

@@ -10,7 +10,7 @@ test.for([
   ['exec redis-server', 'exec redis-server'],
   ['redis-server --daemonize yes; node app.js', 'redis-server --daemonize yes; node app.js'],
   ['psql -U \\\n postgres', 'psql -U \\\n postgres'],
-])('the shell of a container runs %j as %j', ([written = '', run]) => {
+])("a container's shell command %j is run as %j", ([written = '', run]) => {
   expect(withExec(['sh', '-c', written])).toEqual(['sh', '-c', run])
 })
 
@@ -30,7 +30,7 @@ test.for([
   [{ volumes: ['a:/var/lib/clickhouse', 'b:/etc/clickhouse:ro'], engine: 'paused' }, 'paused,files'],
   [{ volumes: ['a:/var/lib/mysql', 'b:/backups'], engine: 'paused' }, 'paused,files'],
   [{ volumes: ['a:/var/lib/mysql'], engine: 'files' }, 'files'],
-] as const)('the volumes of %j have the engines %s', ([service, engines]) => {
+] as const)('the volumes of %j are detected as using the database engines %s', ([service, engines]) => {
   expect(
     detectDataMounts(service)
       .map(({ engine }) => engine)

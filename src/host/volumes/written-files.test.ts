@@ -31,7 +31,7 @@ test.for([
   ['storage/framework/views/a.php', false],
   ['thumbnails/a.jpg', false],
   ['queue.db-wal', false],
-] as const)('the written file %s is data: %s', ([path, expected]) => {
+] as const)('the written file %s counts as data: %s', ([path, expected]) => {
   expect(
     classifyPath(path, { kept: ['uploads'], ephemeral: ['thumbnails/', 'queue.db'] }) === 'data',
   ).toBe(expected)
@@ -52,7 +52,7 @@ test.for([
   expect(kept).toEqual(expected.length > 0 ? files : [])
 })
 
-test('a file that is 6,000 directories deep costs no more than one that is 16 deep (S61)', () => {
+test('a file that is 6,000 directories deep is grouped as if it were only 16 deep (S61)', () => {
   const file = `${'d/'.repeat(6_000)}file`
   const groups = groupData([file], new Set(), NOTHING_NAMED, directories => directories.at(-1))
   expect(groups).toMatchObject([{ path: Array(16).fill('d').join('/'), kind: 'folder' }])

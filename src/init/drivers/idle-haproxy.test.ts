@@ -9,7 +9,7 @@ import { stopIdleHaproxy } from './idle-haproxy.ts'
 /** The `haproxy.cfg` in Debian's package has the same sections. */
 const DEFAULT = 'global\n  stats timeout 30s\n\ndefaults\n  mode http\n  timeout client 5s\n'
 
-test('muster init stops the haproxy.service of the package, but none that serves something', async () => {
+test("muster init stops the package's haproxy.service, unless it is configured to serve something", async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-idle-'))
   const [config, master] = [join(directory, 'haproxy.cfg'), join(directory, 'master.sock')]
   let haproxy: ChildProcess | undefined

@@ -40,7 +40,7 @@ test('the ids of all ledgers are collected, each as often as it appears', async 
   expect(found).toEqual({ ids: ['a', 'b', 'b', 'c'], isComplete: true, objections: [], notes: [] })
 })
 
-test('a ledger file with two names counts once', async () => {
+test('a ledger file that is passed under two names is counted once', async () => {
   const path = file('one', 'a\nb\n')
   linkSync(path, join(directory, 'other'))
   const { ids, objections, notes } = await collectExecuted([path, path, join(directory, 'other')])
@@ -51,7 +51,7 @@ test('a ledger file with two names counts once', async () => {
   })
 })
 
-test('a ledger file and its URL count once, and the newer content is used', async () => {
+test('a ledger that is passed both as a file and as a URL is counted once, using the newer content', async () => {
   const path = file('one', 'a\nb\n')
   await using server = await answering('a\nb\nc\n', identityOf(path))
   const found = await collectExecuted([path, server.url])
@@ -61,13 +61,13 @@ test('a ledger file and its URL count once, and the newer content is used', asyn
   ])
 })
 
-test('two ledgers with the same lines count as two, with a note', async () => {
+test('two ledgers with identical lines are both counted, with a note', async () => {
   const found = await collectExecuted([file('one', 'a\n'), file('other', 'a\n')])
   expect(found).toMatchObject({ ids: ['a', 'a'], isComplete: true, objections: [] })
   expect(found.notes).toEqual([expect.stringContaining('the same lines in the same order')])
 })
 
-test('a result is not proved if a URL has no ledger identity and the lines of another ledger', async () => {
+test('a run proves nothing if a URL returns the same lines as another ledger but no ledger identity', async () => {
   await using server = await answering('a\n')
   const { ids, objections } = await collectExecuted([file('one', 'a\n'), server.url])
   expect({ ids, objections }).toEqual({
@@ -76,7 +76,7 @@ test('a result is not proved if a URL has no ledger identity and the lines of an
   })
 })
 
-test('a ledger that is full or cannot be read is named, and the result is not complete', async () => {
+test('a ledger that is full or unreadable is reported, and the result is marked incomplete', async () => {
   const found = await collectExecuted([join(directory, 'none'), file('one', 'a\n# full\n')])
   expect(found).toMatchObject({ ids: ['a'], isComplete: false })
   expect(found.objections).toEqual([

@@ -31,7 +31,7 @@ async function listen(
 const idOf = (request: IncomingMessage) =>
   new URL(request.url ?? '/', 'http://x').searchParams.get('id') ?? ''
 
-test('good responses are counted for each server, for GETs and POSTs over new and kept connections', async () => {
+test('good responses are counted per server, for GETs and POSTs over both new and keep-alive connections', async () => {
   const kinds = new Set<string>()
   await using site = await listen((request, response) => {
     kinds.add(`${request.method} ${request.headers.connection}`)
@@ -46,7 +46,7 @@ test('good responses are counted for each server, for GETs and POSTs over new an
   expect([...kinds].sort()).toEqual(['GET close', 'GET keep-alive', 'POST close', 'POST keep-alive'])
 })
 
-test('requests with an error, a wrong response or a broken connection are lost, with the reason', async () => {
+test('requests that get an error, a wrong response or a broken connection count as lost, with the reason', async () => {
   await using site = await listen((request, response, nth) => {
     response.setHeader('x-server', 'web-1')
     if (nth % 4 === 0) response.writeHead(503).end()
@@ -62,7 +62,7 @@ test('requests with an error, a wrong response or a broken connection are lost, 
   expect([...seen].sort()).toEqual(['ECONNRESET', 'response to another request', 'status 503'])
 })
 
-test('a POST whose connection is refused at a kill is lost, since it cannot have run', async () => {
+test('a POST whose connection is refused during a kill counts as lost, because it cannot have run', async () => {
   const site = await listen(() => {})
   await site[Symbol.asyncDispose]()
   const load = startLoad({ ...site.config, rates: { post: 400 } }, deps)
@@ -72,7 +72,7 @@ test('a POST whose connection is refused at a kill is lost, since it cannot have
   expect(stats).toMatchObject({ unknown: 0, good: 0, lost: stats.sent })
 })
 
-test('a POST without a response is lost after the timeout, or unknown if its server was being killed', async () => {
+test('a POST that times out counts as lost, or as unknown if its server was being killed', async () => {
   await using site = await listen(() => {})
   const load = startLoad({ ...site.config, rates: { post: 400 }, timeoutMs: 50 }, deps)
   while (load.stats().lost < 3) await new Promise(resolve => setImmediate(resolve))
@@ -84,7 +84,7 @@ test('a POST without a response is lost after the timeout, or unknown if its ser
   expect(stats.failures[0]?.what).toBe('no response in time')
 })
 
-test('untilNotServed resolves when a server has stopped answering, and an aborted wait throws', async () => {
+test('untilNotServed resolves once a server stops responding, and an aborted wait throws', async () => {
   let name = 'web-1'
   await using site = await listen((request, response) => {
     response.setHeader('x-server', name)
@@ -99,7 +99,7 @@ test('untilNotServed resolves when a server has stopped answering, and an aborte
   expect(load.stats().inFlight).toBe(0)
 })
 
-test('a browser retries a POST whose kept connection closes without a response, and the ledger shows it', async () => {
+test('a browser retries a POST whose keep-alive connection closes without a response, and the ledger shows the duplicate', async () => {
   const executed: string[] = []
   const used = new WeakSet<object>()
   await using site = await listen((request, response) => {
@@ -114,7 +114,7 @@ test('a browser retries a POST whose kept connection closes without a response, 
   expect(load.reconcile(executed).doubled).toHaveLength(executed.length - new Set(executed).size)
 })
 
-test('requests that the prover cannot send are not lost, but the run proves nothing', async () => {
+test('requests that the load generator cannot send do not count as lost, but the run then proves nothing', async () => {
   const held: (() => void)[] = []
   await using site = await listen((request, response) => held.push(() => response.end(idOf(request))))
   const load = startLoad({ ...site.config, inFlightMax: 5 }, deps)
@@ -126,7 +126,7 @@ test('requests that the prover cannot send are not lost, but the run proves noth
   expect(findObjections(stats)).toEqual([expect.stringMatching(/could not be sent.* --rate/)])
 })
 
-test('a site that stops answering loses the requests that were sent, also if others could not be sent', async () => {
+test('requests sent to a site that stops responding count as lost, even if other requests could not be sent', async () => {
   await using site = await listen(() => {})
   const load = startLoad({ ...site.config, inFlightMax: 5, timeoutMs: 200 }, deps)
   await vi.waitUntil(() => load.stats().unsent > 0, LONG_TIMEOUT)

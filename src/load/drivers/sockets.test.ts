@@ -41,7 +41,7 @@ async function listen(echo: Echo, more: { socketLifeMs?: number; timeoutMs?: num
 const QUICK = { timeoutMs: 400 }
 const LONG_TIMEOUT = { timeout: 120_000, interval: 5 }
 
-test('no message is lost when connections reach their planned end and are replaced', async () => {
+test('no message is lost when connections are replaced at the end of their planned lifetime', async () => {
   await using site = await listen((socket, text) => socket.send(text), { socketLifeMs: 100 })
   await vi.waitUntil(() => site.opened() > 100, LONG_TIMEOUT)
   const stats = await site.load.stop()
@@ -49,7 +49,7 @@ test('no message is lost when connections reach their planned end and are replac
   expect(stats.byServer['web-1']).toBe(stats.sent)
 })
 
-test('a connection that breaks counts as lost, also if no message was waiting', async () => {
+test('a broken connection counts as a loss, even if no message was waiting for its echo', async () => {
   await using site = await listen((socket, text, nth) => {
     if (nth % 50 === 49) socket.terminate()
     else socket.send(text, () => void (nth % 50 === 10 && socket.close(1001)))
@@ -60,7 +60,7 @@ test('a connection that breaks counts as lost, also if no message was waiting', 
   expect(stats.failures[0]?.what).toMatch(/^cut after \d+\.\d s/)
 })
 
-test('a message with two echoes counts as doubled', async () => {
+test('a message that is echoed twice counts as doubled', async () => {
   await using site = await listen((socket, text, nth) => {
     for (let i = nth % 20 === 7 ? 0 : 1; i < 2; i++) socket.send(text)
   })
@@ -68,7 +68,7 @@ test('a message with two echoes counts as doubled', async () => {
   expect((await site.load.stop()).lost).toBe(0)
 })
 
-test('a message without an echo is lost after its timeout, or when a later echo arrives', async () => {
+test('a message without an echo counts as lost when it times out or a later echo arrives', async () => {
   await using site = await listen(
     (socket, text, nth) => void (nth % 20 !== 7 && socket.send(text)),
     QUICK,
@@ -96,7 +96,7 @@ test('a message whose echo arrives out of order is lost', async () => {
   })
 })
 
-test('messages on a broken connection are unknown only if its own server was being killed', async () => {
+test("messages on a broken connection count as unknown only if that connection's server was being killed", async () => {
   const open = new Set<WebSocket>()
   await using site = await listen((socket, text) => {
     open.add(socket)
@@ -120,7 +120,7 @@ test('messages on a broken connection are unknown only if its own server was bei
   expect(stats.unknown).toBeLessThanOrEqual(stats.atKills)
 })
 
-test('a server without WebSockets loses every message, and its response is the reason', async () => {
+test('if a server does not support WebSockets, every message is lost with the HTTP status as the reason', async () => {
   const server = createServer((_request, response) => response.writeHead(404).end())
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`

@@ -32,7 +32,7 @@ function selfSigned(): { key: Buffer; cert: Buffer } {
   return pair
 }
 
-test('all kinds of requests work over TLS, with a self-signed certificate only if `insecure` is set', async () => {
+test('all kinds of requests work over TLS, and a self-signed certificate is accepted only if `insecure` is set', async () => {
   const server = createServer(selfSigned(), (_request, response) => response.end('good'))
   const sockets = new WebSocketServer({ server, path: '/ws' })
   sockets.on('connection', socket => socket.on('message', data => socket.send(String(data as Buffer))))

@@ -23,7 +23,7 @@ test('a systemd unit and a Procfile are refused, and the error says what to do i
   expect(() => yamlFor('Procfile', 'web: node app.js')).toThrow('muster deploy reads a Procfile')
 })
 
-test('an import keeps what muster.yaml has, with comments, and replaces nothing', () => {
+test('an import keeps the existing contents and comments of muster.yaml, and never replaces a service', () => {
   const present = '# mine\ncluster: { join: 10.0.0.9 } # lb\nservices: { old: { command: x } }\n'
   const yaml = yamlFor('/etc/supervisord.conf', '[program:web]\ncommand=node app.js', present)
   expect(yaml).toContain('# mine\ncluster: { join: 10.0.0.9 } # lb\n')

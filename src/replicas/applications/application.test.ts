@@ -30,7 +30,7 @@ function booted(deps: Partial<ApplicationDeps> = {}) {
   return { application, host, next, clock }
 }
 
-test('workers start after a boot, also if a member has filled the shared state', async () => {
+test('workers start after a boot even if a member has filled up the shared state', async () => {
   const { application, host } = booted({
     setCompleteInCluster: () => Promise.reject(new RefusedError('the shared state is full')),
   })
@@ -38,14 +38,14 @@ test('workers start after a boot, also if a member has filled the shared state',
   expect(host.releaseSet).toMatchObject({ complete: OLD.release, hasWorkers: true })
 })
 
-test('a host refuses a deploy whose number no later deploy could exceed', async () => {
+test('a host refuses a deploy whose number is so high that no later deploy could exceed it', async () => {
   const { application, next } = booted()
   const offer = application.offer({ ...next, number: Number.MAX_SAFE_INTEGER })
   await expect(offer).rejects.toThrow(RefusedError)
   expect(application.saved.offers).toEqual([])
 })
 
-test('a host that is about to complete a deploy has not missed it', async () => {
+test('a host that is about to complete a deploy is not considered outdated', async () => {
   let inCluster: typeof OLD | undefined
   const { application, next } = booted({ completeInCluster: () => inCluster })
   await application.offer(next)
@@ -55,7 +55,7 @@ test('a host that is about to complete a deploy has not missed it', async () => 
   expect(application.report().isOutdated).toBe(true)
 })
 
-test('a host that is slow to switch says so, keeps its lease, and reports a late failure', async () => {
+test('a host that is slow to switch releases says so, keeps its lease, and reports a failure that happens later', async () => {
   const reload = deferred()
   const { application, next, clock } = booted({
     apply: releaseSet => (releaseSet?.tried ? reload.promise : Promise.resolve()),
@@ -74,7 +74,7 @@ test('a host that is slow to switch says so, keeps its lease, and reports a late
   await expect(application.follow(request)).rejects.toThrow('HAProxy refuses it')
 })
 
-test('a host that goes back announces the failed deploy until its servers are out', async () => {
+test("a host that rolls back keeps announcing the failed deploy until that deploy's servers are gone", async () => {
   let hasOldServers = true
   const { application, next } = booted({ hasOldServers: () => hasOldServers })
   await application.offer(next)
@@ -86,7 +86,7 @@ test('a host that goes back announces the failed deploy until its servers are ou
   expect(application.announced).toBe(OLD.number)
 })
 
-test('no member can complete the deploy that runs databases for a build', async () => {
+test('a member cannot complete a deploy that only runs databases for a build', async () => {
   const { application, next } = booted()
   await application.offer({ ...next, isForBuild: true })
   await application.follow({ ...next, application: 'shop', job: 'web-1', stage: 'complete' })

@@ -23,7 +23,7 @@ const settings = (releaseSet: Partial<ReleaseSet>) =>
     id => RELEASES[id] as Release,
   )
 
-test('an open deploy switches servers before workers, removes nothing, and moves no domain', () => {
+test('a deploy in progress switches servers before workers, and neither removes services nor moves domains', () => {
   const { services, balancer } = settings({ tried: { release: 'next', stage: 'servers', tries: [] } })
   expect(services).toMatchObject({ web: { weight: 2 }, jobs: { weight: 1 }, gone: { weight: 1 } })
   expect(balancer?.pools).toEqual({ web: { domains: ['1.org'], allow_servers: ['a', 'b'] } })
@@ -33,7 +33,7 @@ test('an open deploy switches servers before workers, removes nothing, and moves
   expect(Object.keys(settings({ complete: 'next' }).services)).not.toContain('gone')
 })
 
-test('an open deploy neither adds nor changes a scheduled service', () => {
+test('a deploy in progress neither adds nor changes a scheduled service', () => {
   const scheduled = (v: number) => ({ schedule: '@daily', weight: v })
   const [old, next] = [
     releaseOf(1, 'a', { mail: scheduled(1) }),
@@ -46,7 +46,7 @@ test('an open deploy neither adds nor changes a scheduled service', () => {
   expect([services['mail'], services['backup']]).toEqual([scheduled(1), undefined])
 })
 
-test('a renamed service gets its domain in the last stage, while the old one still runs', () => {
+test('a renamed service takes over its domain in the last stage, while the old service is still running', () => {
   const pools = { front: { domains: ['http://1.org', 'new.org'] } }
   const renamed = {
     databases: [],
@@ -86,7 +86,7 @@ test('a redirect stays with its domain while a service is renamed', () => {
   expect(redirectsAt('domains')).toEqual([[], ['www.a.org']])
 })
 
-test('a host that tries a worker switches it before its servers', () => {
+test('a host that runs the canary check for a worker switches the worker before its servers', () => {
   const { services } = settings({ tried: { release: 'next', stage: 'prepared', tries: ['jobs'] } })
   expect(services).toMatchObject({ web: { weight: 1 }, jobs: { weight: 2 } })
 })
@@ -107,14 +107,14 @@ test.each([
   expect(webAt('all')).toEqual({ pool: 'web', id: 'next', scale: after })
 })
 
-test('a changed database stays when the rest goes back', () => {
+test('a changed database is kept when the other services are rolled back', () => {
   expect(settings({ databases: 'next' }).services).toMatchObject({
     web: { weight: 1 },
     db: { image: 'pg:2' },
   })
 })
 
-test('an outdated host keeps its servers and its database, but no worker', () => {
+test('an outdated host keeps its servers and its database, but runs no workers', () => {
   expect(Object.keys(settings({ hasWorkers: false }).services)).toEqual(['web', 'db'])
 })
 
@@ -125,7 +125,7 @@ test('an outdated host stops a worker with scale.per_host, and leaves shared rep
   expect(Object.keys(settingsOf(releaseSet, () => release).services)).toEqual(['shared'])
 })
 
-test('a new host restarts no database, but a new image does', () => {
+test('adding a host does not restart a database, but changing its image does', () => {
   expect(touchedDatabases(releaseOf(1, 'a'), releaseOf(1, 'b'))).toEqual([])
   expect(touchedDatabases(releaseOf(1, 'a'), releaseOf(2, 'a'))).toEqual(['db'])
 })

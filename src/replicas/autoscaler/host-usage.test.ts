@@ -12,7 +12,7 @@ test.each([
   ['waits only for its own limit', 0.1, 50, [400], { cpu: 0.5, cpuWait: 0 }],
   ['gets half of its limit on a busy host', 0.1, 50, [950], { cpu: 0.5, cpuWait: 0.5 }],
   ['uses more cores than it is known to have', 1, 3_000, [0], { cpu: 1, cpuWait: 0 }],
-])('the load of a replica that %s is known', (_, cores, runMs, waitsMs, load) => {
+])('CPU load is calculated correctly for a replica that %s', (_, cores, runMs, waitsMs, load) => {
   const timesOf = (run: number, waits: number[]) => ({
     runMs: run,
     waitsMs: new Map(waits.map((ms, thread) => [String(thread), ms])),
@@ -21,7 +21,7 @@ test.each([
   expect(loadOf({ cores, times: timesOf(runMs, waitsMs) }, timesOf(0, [0, 0]), 1_000)).toEqual(load)
 })
 
-test('a real process shows its CPU time, and the connections that it has not accepted', async () => {
+test('the CPU time and the backlog of unaccepted connections can be read from a real process', async () => {
   const script = `require('net').createServer().listen(0, '127.0.0.1', function () {
     fs.writeSync(1, String(this.address().port))
     while (process.cpuUsage().user < 100_000) Array(1e4).fill(0)

@@ -36,7 +36,7 @@ async function startHost() {
   return { cluster, overrides, removeOtherScale }
 }
 
-test('a number ends when the last host has removed the `scale` of its service', async () => {
+test("a manual replica count is dropped when the last host removes the service's `scale` setting", async () => {
   const { overrides, removeOtherScale } = await startHost()
   overrides.configure([])
   expect(overrides.get('web')).toBe(8)
@@ -44,7 +44,7 @@ test('a number ends when the last host has removed the `scale` of its service', 
   expect(overrides.get('web')).toBeUndefined()
 })
 
-test('a host that has given up a service long ago does not end its number', async () => {
+test("a host that stopped running a service long ago does not drop the service's manual replica count", async () => {
   const { cluster, overrides, removeOtherScale } = await startHost()
   overrides.configure([])
   await cluster.run(120_000)

@@ -5,7 +5,7 @@ import { ownCountsOf } from './own-counts.ts'
 const countsOf = (pool: Partial<PoolSample>, servers: { open: number; tunnels: number }[] = []) =>
   ownCountsOf({ ...NO_REQUESTS, ...pool }, servers, { spanMs: 2_000, concurrency: 4 })
 
-test('tunnels are not in flight, and a client that gives up has failed', () => {
+test('tunnels do not count as in flight, and a request that the client aborted counts as failed', () => {
   const pool = {
     requests: 30,
     responses: 18,
@@ -26,11 +26,11 @@ test('tunnels are not in flight, and a client that gives up has failed', () => {
   })
 })
 
-test("an old worker's connections count like tunnels", () => {
+test("an old HAProxy worker's connections are counted as tunnels", () => {
   expect(countsOf({ openInOldWorkers: 3 })).toMatchObject({ inFlight: 0, tunnels: 3 })
 })
 
-test('requests that pile up on one server are an excess, but its tunnels are not, nor requests that wait for a server', () => {
+test('requests that pile up on one server count as excess, but its tunnels and requests waiting for a server do not', () => {
   const servers = [
     { open: 62, tunnels: 10 },
     { open: 1, tunnels: 0 },
@@ -38,7 +38,7 @@ test('requests that pile up on one server are an excess, but its tunnels are not
   expect(countsOf({ open: 73, waiting: 10 }, servers)).toMatchObject({ inFlight: 63, excess: 48 })
 })
 
-test('requests that a password, a limit or maintenance has refused are no load', () => {
+test('requests refused because of a password, a limit or maintenance mode do not count as load', () => {
   const pool = {
     ...NO_REQUESTS,
     requests: 100,

@@ -48,12 +48,12 @@ function run(
   return scaler.demand()
 }
 
-test('a balancer scales only pools that it has, and only services with a range', () => {
+test('a load balancer scales only its own pools, and only services with a range of replicas', () => {
   const members = [host('a', { pool: 'other' }), host('b', { min: 3, max: 3 }, 'fixed')]
   expect(scaledPoolsOf({ web: WEB }, members)).toEqual([])
 })
 
-test('a pool skips the rule only after a long rest at its minimum', () => {
+test('a pool skips the scaling rule only after it has been idle at its minimum for a long time', () => {
   const scaler = scalerOf()
   run(scaler, 1, { ready: 1, requests: 1, good: 1 })
   expect(scaler.skipIdleSecond(1)).toBe(false)
@@ -63,14 +63,14 @@ test('a pool skips the rule only after a long rest at its minimum', () => {
   expect(scaler.skipIdleSecond(1)).toBe(false)
 })
 
-test('the highest limits of the living hosts count, and those of failed hosts only if none lives', () => {
+test('the highest limits among live hosts apply, and those of failed hosts only if no host is alive', () => {
   const failed = host('c', { min: 9, max: 30 }, 'web', 'failed')
   const members = [host('a', { min: 3, max: 4 }), host('b'), failed]
   expect(scaledPoolsOf({ web: WEB }, members)).toMatchObject([{ min: 3, max: 12 }])
   expect(scaledPoolsOf({ web: WEB }, [failed])).toMatchObject([{ min: 9, max: 30 }])
 })
 
-test('a second scale for one pool is named', () => {
+test('two scale settings for the same pool raise an alert', () => {
   expect(scalerOf([host('a'), host('b', {}, 'api')]).alerts(10_000)).toEqual([
     { code: 'scale-conflict', pool: 'web', first: 'api', services: ['web'] },
   ])
@@ -80,19 +80,19 @@ test('a second scale for one pool is named', () => {
   ])
 })
 
-test("the pool's max_connections is the default of the concurrency", () => {
+test("concurrency defaults to the pool's max_connections", () => {
   const scaler = scalerOf(undefined, { ...WEB, max_connections: 10 })
   const demand = run(scaler, 20, { requests: 80, good: 80, inFlight: 16 })
   expect(demand).toMatchObject({ requestsPerSecond: 80, need: expect.closeTo(1.76) })
 })
 
-test('the replicas of a silent host count like the others', () => {
+test('replicas on a host that reports no usage are assumed to be as busy as the others', () => {
   const scaler = scalerOf()
   const hear = () => scaler.hearUsage(new Map([['a', { ...USAGE, cpu: 0.5 }]]))
   expect(run(scaler, 20, { requests: 10, good: 10 }, hear)?.need).toBeCloseTo(1.1)
 })
 
-test('hosts count as busy only if each one with capacity is', () => {
+test('the hosts count as busy only if every host with spare capacity is busy', () => {
   const busy = { ...USAGE, cpu: 0.4, cpuWait: 0.6 }
   const alertsWith = (third: Partial<LocalReplicas>) => {
     const scaler = scalerOf([host('a'), host('b'), host('c', { serving: 0, ...third })])
@@ -103,7 +103,7 @@ test('hosts count as busy only if each one with capacity is', () => {
   expect(alertsWith({ capacity: 0 })).toEqual(['hosts-busy'])
 })
 
-test("a member's number is taken over once, so its echo does not keep the number up", () => {
+test("a member's replica count is adopted only once, so repeating it does not keep the count high", () => {
   const scaler = scalerOf()
   scaler.hearUsage(new Map([['a', USAGE]]))
   const echo = () => scaler.takeOver(new Map([['a', 8]]))
@@ -111,7 +111,7 @@ test("a member's number is taken over once, so its echo does not keep the number
   expect(run(scaler, 2, {}, echo)?.wanted).toBe(1)
 })
 
-test('a waiting request ends a sleep before the next second', () => {
+test('a waiting request wakes a sleeping pool immediately, without waiting for the next second', () => {
   const scaler = scalerOf([host('a', { min: 0, serving: 0 })])
   expect(run(scaler, 1, { ready: 0 })).toMatchObject({ wanted: 0, reason: { code: 'asleep' } })
   expect([scaler.wake(), scaler.wake()]).toEqual([true, false])
@@ -119,7 +119,7 @@ test('a waiting request ends a sleep before the next second', () => {
   expect(run(scaler, 1, { ready: 0 })?.wanted).toBe(1)
 })
 
-test('requests wait while a replica of a pool with min: 0 starts, and not when a start has failed', () => {
+test('requests wait while a replica of a pool with min: 0 is starting, but not once a start has failed', () => {
   const isStarting = (...locals: Partial<LocalReplicas>[]) =>
     scalerOf(locals.map((local, i) => host(`h${i}`, { min: 0, serving: 0, ...local }))).isStarting()
   expect(isStarting({ starting: 1 }, {})).toBe(true)
@@ -127,7 +127,7 @@ test('requests wait while a replica of a pool with min: 0 starts, and not when a
   expect(isStarting({ failed: 1 }, { starting: 1 })).toBe(false)
 })
 
-test('requests wait for the first server of a command until scale.timeout is over', () => {
+test('requests wait for the first server from a scale command until scale.timeout expires', () => {
   const scale = { min: 0, max: 2, concurrency: 1, down_after: 600_000, timeout: 120_000 }
   const scaler = scalerOf([], { ...WEB, scale })
   run(scaler, 1, { ready: 0 })
@@ -139,7 +139,7 @@ test('requests wait for the first server of a command until scale.timeout is ove
   expect(scaler.isStarting()).toBe(false)
 })
 
-test('a sticky pool sleeps only when nobody has clicked for 30 minutes', () => {
+test('a pool with sticky sessions goes to sleep only after 30 minutes without requests', () => {
   const scaler = scalerOf([host('a', { min: 0 })], { ...WEB, sticky: { source: true } })
   expect(run(scaler, 1, { ready: 0 })?.wanted).toBe(0)
   run(scaler, 1, { ready: 1, requests: 1, good: 1 })

@@ -132,7 +132,7 @@ describe.each(['node', 'workers'] as const)('%s', kind => {
     }
   })
 
-  test('the number rises in the first seconds of a step, and falls only after down_after', () => {
+  test('the replica count rises within seconds of a jump in traffic, and falls only after down_after', () => {
     const site = settled(kind)
     site.rate *= 4
     expect(site.run(5).at(-1)).toBeGreaterThanOrEqual(16)
@@ -147,24 +147,27 @@ describe.each(['node', 'workers'] as const)('%s', kind => {
     ['is ten times slower', { slowness: 10, responsesMax: 1e9 }, false],
     ['is full', { slowness: 1, responsesMax: 60 }, false],
     ['is slower and full, and clients retry', { slowness: 10, responsesMax: 10 }, true],
-  ])('the number stays below three times of what it was if the database %s', (_, database, retries) => {
-    const site = Object.assign(settled(kind), { database, retries })
-    expect(highest(site.run(1_800))).toBeLessThan(15)
-  })
+  ])(
+    'the replica count stays below three times its previous value if the database %s',
+    (_, database, retries) => {
+      const site = Object.assign(settled(kind), { database, retries })
+      expect(highest(site.run(1_800))).toBeLessThan(15)
+    },
+  )
 
-  test('the number stays while all responses are 500', () => {
+  test('the replica count stays the same while every response is a 500', () => {
     const site = Object.assign(settled(kind), { hasOnlyErrors: true })
     expect(new Set(site.run(1_800))).toEqual(new Set([5]))
     expect(site.advice.reason).toEqual({ code: 'failing' })
   })
 
-  test('the number follows requests that stay three times heavier', () => {
+  test('the replica count adapts to requests that become three times as expensive', () => {
     const site = Object.assign(settled(kind), { weight: 3 })
     expect(highest(site.run(1_500))).toBeLessThanOrEqual(20)
     expect(site.advice.wanted).toBeGreaterThanOrEqual(13)
   })
 
-  test('new replicas that burn a core for 30 s cause no runaway', () => {
+  test('new replicas that use a whole core for 30 s do not cause runaway scaling', () => {
     const site = Object.assign(settled(kind), { burnSeconds: 30, rate: 120 })
     expect(highest(site.run(600))).toBeLessThanOrEqual(14)
   })
@@ -174,17 +177,17 @@ describe.each(['node', 'workers'] as const)('%s', kind => {
     expect(new Set(site.run(900))).toEqual(new Set([5]))
   })
 
-  test('a load test with clients in a loop makes the number grow', () => {
+  test('a load test whose clients send requests back to back increases the replica count', () => {
     const site = Object.assign(settled(kind), { clients: 80 })
     expect(site.run(300).at(-1)).toBeGreaterThanOrEqual(18)
   })
 
-  test('a cold start with little traffic takes one replica', () => {
+  test('a cold start with little traffic uses only one replica', () => {
     const site = Object.assign(new Site(kind, { min: 0 }, 0), { rate: 4 })
     expect(new Set(site.run(300))).toEqual(new Set([1]))
   })
 
-  test('a deploy changes neither the number nor the cost', () => {
+  test('a deploy changes neither the replica count nor the estimated cost of a request', () => {
     const site = settled(kind, { downAfterMs: 30_000 })
     Object.assign(site, { rate: 20, weight: 3, more: { isDeploying: true } })
     expect(new Set(site.run(300))).toEqual(new Set([5]))
@@ -194,7 +197,7 @@ describe.each(['node', 'workers'] as const)('%s', kind => {
     expect(new Set(site.run(100))).toEqual(new Set([5]))
   })
 
-  test('a fixed number is at its maximum, so waiting requests raise an alert there, too', () => {
+  test('waiting requests also raise the at-max alert if the replica count is fixed', () => {
     const site = Object.assign(new Site(kind, { min: 6, max: 6 }), { rate: 150 })
     site.run(60)
     expect(site.advice).toMatchObject({ reason: { code: 'fixed' }, alerts: ['at-max'] })
@@ -207,7 +210,7 @@ describe.each(['node', 'workers'] as const)('%s', kind => {
   })
 })
 
-test('a visitor gets no more than one step with a short burst, and cannot keep it with a trickle of errors', () => {
+test("a client's short burst causes at most one scale-up step, and a trickle of errors cannot keep the count high", () => {
   const rule = new ScalingRule()
   const settings = { min: 2, max: 50, downAfterMs: 10_000, concurrency: 4 }
   const run = (seconds: number, second: Partial<Second>) =>
@@ -224,13 +227,13 @@ test('a visitor gets no more than one step with a short burst, and cannot keep i
   expect(run(60, { arrived: 0.3, failed: 0.3 }).at(-1)).toBe(2)
 })
 
-test('a queue that is stuck on old replicas does not make the idle ones look full', () => {
+test('a queue that is stuck on old replicas does not make idle replicas look busy', () => {
   const site = settled('workers')
   site.more = { inFlight: 300, excess: 284 }
   expect(new Set(site.run(60))).toEqual(new Set([5]))
 })
 
-test('a full database gets no second doubling when new replicas take a moment to fill, or a host starts one too many', () => {
+test('with a saturated database, the count does not double again if new replicas fill slowly or a host starts too many', () => {
   const site = Object.assign(settled('workers'), { database: { slowness: 1, responsesMax: 50 } })
   const doubled = highest(site.run(60))
   for (const more of [{ inFlight: 200, excess: 180 }, {}, { ready: doubled + 2 }, {}]) {
@@ -239,13 +242,13 @@ test('a full database gets no second doubling when new replicas take a moment to
   }
 })
 
-test('the advice says so when more replicas have not helped', () => {
+test('the recommendation says so if adding replicas did not help', () => {
   const site = Object.assign(settled('workers'), { database: { slowness: 1, responsesMax: 60 } })
   site.run(120)
   expect(site.advice).toMatchObject({ reason: { code: 'no-help' }, alerts: ['no-help'] })
 })
 
-test('workers without concurrency are named while requests pile up, and a slow event loop is not', () => {
+test('workers without a concurrency setting raise an alert while requests pile up, but a slow Node.js app does not', () => {
   const workers = Object.assign(new Site('workers', { concurrency: undefined }), { rate: 150 })
   workers.run(120)
   expect(workers.advice.alerts).toEqual(['needs-concurrency'])
@@ -270,7 +273,7 @@ test('replicas on busy hosts spread to the other hosts, and stay there', () => {
 })
 
 test.each([50, 58, 62, 90])(
-  'replicas do not run away when all hosts are busy, at %i requests/s',
+  'scaling does not run away when all hosts are busy, at %i requests/s',
   rate => {
     const site = Object.assign(new Site('node', {}, 3), { rate, hosts: { count: 3, cores: 1 } })
     expect(highest(site.run(3_600))).toBeLessThanOrEqual(12)
@@ -287,7 +290,7 @@ describe('with min: 0', () => {
       (_, index) => rule.step({ ...quiet, ...second(index) }, settings).wanted,
     )
 
-  test('one request a minute keeps one replica, and so does a WebSocket', () => {
+  test('one request a minute keeps one replica running, and so does an open WebSocket', () => {
     const rule = new ScalingRule()
     expect(
       new Set(run(rule, 1_800, index => (index % 60 === 0 ? { arrived: 1, good: 1 } : {}))),
@@ -296,19 +299,19 @@ describe('with min: 0', () => {
     expect(run(rule, 601, () => ({})).slice(-2)).toEqual([1, 0])
   })
 
-  test('a rare error does not keep the number of an old peak', () => {
+  test('occasional errors do not keep the replica count at an old peak', () => {
     const rule = new ScalingRule()
     rule.raiseTo(10)
     expect(run(rule, 700, index => (index % 100 === 0 ? { arrived: 1, failed: 1 } : {})).at(-1)).toBe(1)
   })
 
-  test("a burst after a quiet night is not multiplied by the replica's idle time", () => {
+  test("the replica's idle CPU use during a quiet night does not inflate the estimate for a burst", () => {
     const rule = new ScalingRule()
     run(rule, 1_800, index => (index % 10 === 0 ? { arrived: 1, good: 1 } : {}))
     expect(highest(run(rule, 30, () => ({ arrived: 100, good: 100, cpu: 0.3 })))).toBeLessThanOrEqual(2)
   })
 
-  test('replicas that work for WebSockets stay, although no request comes', () => {
+  test('replicas that are busy with WebSockets are kept even though no requests arrive', () => {
     const rule = new ScalingRule()
     rule.raiseTo(8)
     expect(run(rule, 1_800, () => ({ tunnels: 5_000, ready: 8, cpu: 6 })).at(-1)).toBe(7)
@@ -341,11 +344,11 @@ describe('connections that stay open', () => {
     return wanted
   }
 
-  test('new event streams or WebSockets add no replica while the CPU idles', () => {
+  test('new event streams or WebSockets do not add replicas while the CPU is idle', () => {
     expect([wantedAfter(undefined, 'inFlight'), wantedAfter(undefined, 'tunnels')]).toEqual([1, 1])
   })
 
-  test('with concurrency, the number follows the open connections', () => {
+  test('with a concurrency setting, the replica count follows the number of open connections', () => {
     expect(wantedAfter(20, 'inFlight')).toBe(10) // 164 connections plus 10 % headroom
   })
 })

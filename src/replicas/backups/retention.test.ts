@@ -63,7 +63,7 @@ async function month(
 
 const daysOf = ({ snapshots }: Store) => 30 - (snapshots.at(-1)?.storedMs ?? 0) / DAY_MS
 
-test('in a month, a growing database thins its own past out, and its small neighbour keeps weeks', async () => {
+test('over a month, a growing database loses its own old snapshots, while its small neighbor keeps weeks of them', async () => {
   const [large, small] = await month([day => 5 + 2 * day, () => 1], () => 300)
   expect([large.skipped, small.skipped]).toEqual([0, 0])
   expect(large.snapshots.length).toBeLessThan(4)
@@ -71,19 +71,19 @@ test('in a month, a growing database thins its own past out, and its small neigh
   expect(small.snapshots.length).toBeLessThan(96) // 72 of them are hourly
 })
 
-test('while other files fill the disk, backups are skipped, and a small store keeps its past', async () => {
+test('while other files fill the disk, backups are skipped, and a small store keeps its old snapshots', async () => {
   const [store] = await month([() => 1], day => (Math.floor(day) === 20 ? 950 : 300))
   expect(store.skipped).toBe(DAY_MS / QUARTER_MS)
   expect(daysOf(store)).toBeGreaterThan(21)
 })
 
-test('a neighbour that fills the disk to 79 % erases no snapshot (S56)', async () => {
+test('a neighbor that fills the disk to 79 % does not cause any snapshot to be deleted (S56)', async () => {
   const [usual] = await month([() => 1], () => 300)
   const [crowded] = await month([() => 1], day => (day < 29 ? 300 : 790))
   expect(crowded.snapshots).toEqual(usual.snapshots)
 })
 
-test('hourly snapshots stay for three days, and a pinned one stays for good (V22, V15)', async () => {
+test('hourly snapshots are kept for three days, and a pinned snapshot is kept forever (V22, V15)', async () => {
   const [{ snapshots }] = await month([() => 1], () => 300)
   const hours = new Set(snapshots.map(({ storedMs }) => Math.floor(30 * 24 - storedMs / HOUR_MS)))
   expect([...hours].filter(hour => hour < 72)).toHaveLength(72)
@@ -102,7 +102,7 @@ test.for([
   },
 )
 
-test('a host that sends rubbish for a day does not push its good copies out', async () => {
+test('a host that sends garbage for a day does not push out the good copies of its snapshots', async () => {
   const [store] = await month([day => (day < 28.9 ? 5 : 70)], () => 300, 'pulled')
   expect(store.snapshots.map(({ bytes }) => bytes)).toContain(5)
 })

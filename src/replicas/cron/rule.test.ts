@@ -36,19 +36,19 @@ const done = (startMs: number, endMs = startMs + 1) =>
   run(startMs, { state: 'done', endMs, successMs: endMs })
 const starts = (seen: View, memory = WAITING) => decide(memory, seen, daily).mustStart
 
-test('the first host starts at the time, and the second a turn later unless it has heard of the run', () => {
+test('the first host starts a run when it is due, and the second host one turn later unless it has heard of that run', () => {
   expect([DUE - 1, DUE].map(ms => starts(view('a', ms)))).toEqual([false, true])
   expect([DUE, DUE + TURN_MS].map(ms => starts(view('b', ms)))).toEqual([false, true])
   expect(starts(view('b', DUE + TURN_MS, { entry: run(DUE) }))).toBe(false)
 })
 
-test.each([{ isAlive: false }, { canRun: false }])('a host with %j has no turn', state => {
+test.each([{ isAlive: false }, { canRun: false }])('a host with %j does not get a turn', state => {
   const hosts = [host('a', state), host('b')]
   expect(starts(view('b', DUE, { hosts }))).toBe(true)
   expect(starts(view('a', DUE + MINUTE, { hosts }))).toBe(false)
 })
 
-test('a time during a run is skipped with a fault, also if the run ends before the turn of the second host', () => {
+test("a run that is due during another run is skipped, even if that run ends before the second host's turn", () => {
   const running = decide(WAITING, view('b', DUE + TURN_MS, { entry: run(DUE - DAY) }), daily)
   expect(running).toMatchObject({ dueMs: DUE + DAY, memory: { fault: { kind: 'overlap', atMs: DUE } } })
   const ended = view('b', DUE + TURN_MS, { entry: done(DUE - DAY, DUE + 1) })
@@ -58,11 +58,11 @@ test('a time during a run is skipped with a fault, also if the run ends before t
   })
 })
 
-test('a run that only the record of its host tells of is not overlapped', () => {
+test("no new run starts during a run that is only known from its host's record", () => {
   expect(starts(view('a', DUE, { hosts: [host('a'), host('b', { startMs: DUE - DAY })] }))).toBe(false)
 })
 
-test('a run whose host has died has failed, and is not repeated before the next time', () => {
+test('a run whose host died counts as failed, and is not repeated until it is next due', () => {
   const hosts = [host('a', { isAlive: false, startMs: DUE }), host('b')]
   const seen = view('b', DUE + MINUTE, { hosts, entry: run(DUE) })
   const { memory, dueMs } = decide(WAITING, seen, daily)
@@ -71,7 +71,7 @@ test('a run whose host has died has failed, and is not repeated before the next 
   expect(starts({ ...seen, wallMs: DUE + DAY }, memory)).toBe(true)
 })
 
-test('after downtime, a time runs late within an hour, and is only a fault after that', () => {
+test('after downtime, a run still starts if it is less than an hour late, and is otherwise reported as missed', () => {
   expect(starts(view('a', DUE + 59 * MINUTE))).toBe(true)
   expect(decide(WAITING, view('a', DUE + 61 * MINUTE), daily)).toMatchObject({
     dueMs: DUE + DAY,
@@ -81,7 +81,7 @@ test('after downtime, a time runs late within an hour, and is only a fault after
   expect(decide(WAITING, ranElsewhere, daily).memory.fault).toBeUndefined()
 })
 
-test('a fault lasts through the next run, and ends with its success', () => {
+test('a fault stays active during the next run, and is cleared when that run succeeds', () => {
   const failed = run(DUE, { state: 'failed', endMs: DUE + 1 })
   let memory = WAITING
   const faults = [failed, run(DUE + DAY), done(DUE + DAY)].map(entry => {
@@ -91,7 +91,7 @@ test('a fault lasts through the next run, and ends with its success', () => {
   expect(faults).toEqual(['failed', 'failed', undefined])
 })
 
-test('only the host of a failed run raises it while it lives', () => {
+test('a failed run is reported only by its own host, as long as that host is alive', () => {
   const memory: Memory = { ...WAITING, fault: { kind: 'failed', atMs: DUE, host: 'a' } }
   expect(['a', 'b'].map(self => faultToRaise(view(self, DUE), memory)?.kind)).toEqual([
     'failed',
@@ -99,26 +99,26 @@ test('only the host of a failed run raises it while it lives', () => {
   ])
 })
 
-test('a balancer raises a time that the only host has missed, because it is dead', () => {
+test("a load balancer reports a run that was missed because the service's only host is dead", () => {
   const hosts = [host('a', { isAlive: false })]
   const faultAt = (ms: number) => faultToRaise(view('lb', ms, { hosts }), undefined)
   expect([DUE, DUE + 2 * MINUTE].map(faultAt)).toEqual([undefined, { kind: 'missed', atMs: DUE }])
 })
 
-test('a clock that steps back repeats no run, and one that was years ahead does not end the schedule', () => {
+test('a clock that jumps back does not repeat a run, and a clock that was years ahead does not stop the schedule', () => {
   expect(starts(view('a', DUE), { settledMs: DUE + HOUR })).toBe(false)
   const ahead = { settledMs: DUE + 900 * DAY, ended: done(DUE + 900 * DAY) }
   expect(decide(ahead, view('a', DUE - HOUR), daily)).toMatchObject({ dueMs: DUE, mustStart: false })
 })
 
-test('a forged run in the future silences nothing, and ends no fault', () => {
+test('a forged run in the future neither suppresses a run nor clears a fault', () => {
   expect(starts(view('a', DUE, { entry: done(DUE + DAY) }))).toBe(true)
   const entry = { ...done(DUE - DAY), successMs: DUE + DAY }
   const memory: Memory = { ...WAITING, fault: { kind: 'missed', atMs: DUE - DAY } }
   expect(decide(memory, view('a', DUE - 1, { entry }), daily).memory.fault).toBeDefined()
 })
 
-test('no series of forged entries starts two runs for one time', () => {
+test('no sequence of forged entries can start two runs for the same scheduled time', () => {
   const time = fc.integer({ min: DUE - HOUR, max: DUE + HOUR })
   const state = fc.constantFrom('running', 'done', 'failed')
   const entry = fc.record({ host: fc.constantFrom('a', 'b', 'c'), state, startMs: time, endMs: time })
@@ -140,7 +140,7 @@ test('no series of forged entries starts two runs for one time', () => {
   )
 })
 
-test('a run from a clock that was ahead does not replace the runs of other hosts', () => {
+test('a run recorded by a clock that was ahead does not replace the runs of other hosts', () => {
   const seen = view('a', DUE + MINUTE, { entry: run(DUE, { host: 'b' }) })
   expect(runToPublish(seen, { ...WAITING, ended: done(DUE + 2 * HOUR) })).toBeUndefined()
   expect(runToPublish(seen, { ...WAITING, ended: done(DUE + 1) })).toEqual(done(DUE + 1))

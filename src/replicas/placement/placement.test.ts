@@ -134,13 +134,13 @@ test('a host without any peers starts its replicas at once', () => {
   expect(host.run(1_000)).toEqual(Array(3).fill('0 start too-few'))
 })
 
-test('a booted host waits 3 s after its first contact, and 12 s without one', () => {
+test('a host that just booted waits 3 s after its first contact with a peer, or 12 s if there is none', () => {
   const start = (peers: Peer[]) => new TestHost({ replicas: [] }, peers).run(20_000)[0]
 
   expect([start([balancer('lb')]), start([])]).toEqual(['3000 start too-few', '12000 start too-few'])
 })
 
-test('the only host of a service starts its last number at once after a reboot', () => {
+test("after a reboot, a service's only host immediately starts as many replicas as it had before", () => {
   const before = hostAtRest({ min: 1, max: 9, replicas: replicas('serving', 'serving') }, [
     balancer('lb', [], 2),
   ])
@@ -154,7 +154,7 @@ test('the only host of a service starts its last number at once after a reboot',
   )
 })
 
-test('a new agent without its file keeps the replicas that it has adopted', () => {
+test('a new agent without a saved state file keeps the replicas that it adopted', () => {
   const host = new TestHost({ min: 1, max: 9, replicas: replicas('serving', 'serving', 'serving') }, [])
 
   expect(host.run(60_000)).toEqual([])
@@ -171,7 +171,7 @@ test('a new host is stable after one boot and one restart of its agent, and unst
   expect(isUnstableAfter).toEqual([false, false, true])
 })
 
-test('a saved file of another form is refused', () => {
+test('a malformed state file is refused', () => {
   const service = { name: 'web', desired: 1e9, hosts: 1 }
   const files = [
     null,
@@ -184,7 +184,7 @@ test('a saved file of another form is refused', () => {
   for (const json of files) expect(readSavedPlacement(json, 0)).toBeUndefined()
 })
 
-test('a silent host whose servers are down is replaced after 300 ms', () => {
+test('an unresponsive host whose servers are down is replaced after 300 ms', () => {
   const host = hostAtRest()
   host.peers.push(balancer('lb', ['a']))
   host.silence('a')
@@ -192,7 +192,7 @@ test('a silent host whose servers are down is replaced after 300 ms', () => {
   expect(host.run(5_000)).toEqual(['300 start host-lost'])
 })
 
-test('a host is not replaced if it answers, if one balancer reaches it, or if it only runs workers', () => {
+test('a host is not replaced if it responds, if any load balancer can reach it, or if it only runs workers', () => {
   const [answering, reached] = [hostAtRest(), hostAtRest()]
   const worker = hostAtRest({ pool: undefined })
   for (const host of [answering, reached, worker]) host.peers.push(balancer('lb', ['a']))
@@ -202,7 +202,7 @@ test('a host is not replaced if it answers, if one balancer reaches it, or if it
   for (const host of [answering, reached, worker]) expect(host.run(5_000)).toEqual([])
 })
 
-test('a balancer that has died with the host does not delay the replacement', () => {
+test('a load balancer that died together with the host does not delay the replacement', () => {
   const host = hostAtRest()
   host.peers.push(balancer('lb', ['a']), balancer('lb-2'))
   host.silence('a', 'lb-2')
@@ -210,7 +210,7 @@ test('a balancer that has died with the host does not delay the replacement', ()
   expect(host.run(5_000)).toEqual(['300 start host-lost'])
 })
 
-test('a host that is first in line is skipped after 0.8 s if it is silent, and after 10 s if it starts nothing', () => {
+test('the host that is first in line is skipped after 0.8 s if it does not respond, and after 10 s if it starts nothing', () => {
   const start = (...silent: string[]) => {
     const host = hostAtRest({}, [peer('a', { serving: 2 }), peer('b', { serving: 0 })])
     host.peers = [peer('a'), peer('b', { serving: 0, capacity: 1 })]
@@ -221,14 +221,14 @@ test('a host that is first in line is skipped after 0.8 s if it is silent, and a
   expect([start('b'), start()]).toEqual([['800 start too-few'], ['10300 start too-few']])
 })
 
-test('a member that claims a start for ever is not counted on for ever', () => {
+test('a member that keeps claiming to be starting replicas is eventually ignored', () => {
   const host = hostAtRest()
   host.peers = [peer('a'), peer('b', { serving: 0, starting: 200 })]
 
   expect(host.run(80_000)).toEqual(['70300 start too-few'])
 })
 
-test('a replica is drained only if the responses confirm the surplus', () => {
+test("a replica is drained only if the other hosts' responses confirm the surplus", () => {
   const drainIf = (response: Partial<LocalReplicas>) => {
     const host = hostAtRest()
     host.set({ replicas: replicas('serving', 'serving') })
@@ -241,7 +241,7 @@ test('a replica is drained only if the responses confirm the surplus', () => {
     expect(drainIf(response)).toEqual([])
 })
 
-test('a member that never answers delays a drain by 10 s', () => {
+test('a member that never responds delays a drain by 10 s', () => {
   const host = hostAtRest()
   host.set({ replicas: replicas('serving', 'serving') })
   host.silence('a')
@@ -249,7 +249,7 @@ test('a member that never answers delays a drain by 10 s', () => {
   expect(host.run(30_000)).toEqual(['11000 stop too-many'])
 })
 
-test('a drain does not count on a host that answers, but gets no traffic', () => {
+test('a drain does not rely on a host that responds but gets no traffic', () => {
   const host = hostAtRest()
   host.set({ replicas: replicas('serving', 'serving') })
   host.peers.push(balancer('lb', ['a']))
@@ -257,14 +257,14 @@ test('a drain does not count on a host that answers, but gets no traffic', () =>
   expect(host.run(30_000)).toEqual([])
 })
 
-test('an outdated host starts an old version only if no other host can serve', () => {
+test('an outdated host starts its old release only if no other host can serve', () => {
   const host = hostAtRest({ isOutdated: true, replicas: [] }, [peer('a')])
   host.peers = [peer('a', {}, 'failed')]
 
   expect(host.run(1_000)).toEqual(Array(3).fill('0 start host-lost'))
 })
 
-test('a failed replica stays until its replacement serves', () => {
+test('a failed replica is kept until its replacement is serving', () => {
   const host = hostAtRest()
   host.set({ replicas: replicas('failed') })
   host.peers = [peer('a', { starting: 1 }), peer('b')]
@@ -275,7 +275,7 @@ test('a failed replica stays until its replacement serves', () => {
   expect(host.run(1_000)).toEqual(['0 stop starts-fail'])
 })
 
-test('a barred host starts a replica that no other host can take', () => {
+test('a host whose starts have been failing still starts a replica if no other host can take it', () => {
   const host = hostAtRest()
   host.set({ replicas: replicas('failed') })
   host.peers = [peer('a', { serving: 2 }), peer('b')]
@@ -285,7 +285,7 @@ test('a barred host starts a replica that no other host can take', () => {
   expect(host.run(1_000)).toEqual(['300 start host-lost'])
 })
 
-test('a host that has lost most others carries twice its usual load, and all if a balancer reaches it', () => {
+test('a host that lost most of its peers runs twice its usual replicas, or all of them if a load balancer can reach it', () => {
   const names = ['a', 'b', 'c', 'd', 'e']
   const host = hostAtRest(
     { min: 6, max: 6 },
@@ -299,7 +299,7 @@ test('a host that has lost most others carries twice its usual load, and all if 
   expect(host.run(5_000)).toHaveLength(4)
 })
 
-test('free memory that wavers does not change the announcement', () => {
+test('fluctuating free memory does not change what the host announces', () => {
   const host = hostAtRest({ capacity: 0, unschedulable: 'no-memory' })
   const first = host.local
 
@@ -317,7 +317,7 @@ test('free memory that wavers does not change the announcement', () => {
   expect(host.local?.capacity).toBe(1)
 })
 
-test('whatever members claim, a host starts no more than its capacity, and a drained host nothing', () => {
+test('whatever members claim, a host never starts more than its capacity, and a drained host starts nothing', () => {
   const count = fc.constantFrom(0, 0, 1, 200)
   const desired = fc.constantFrom(0, 3, 1_000)
   const claim = fc.record({
@@ -353,7 +353,7 @@ test('whatever members claim, a host starts no more than its capacity, and a dra
   expect(starts).toBeGreaterThan(0)
 })
 
-test('a deploy keeps its first new replica, although a move has just made it one too many', () => {
+test('a deploy keeps its first new replica, even if a move has just left the host with one replica too many', () => {
   const host = new TestHost({ replicas: replicas('serving', 'serving') }, [peer('a')])
   host.run(10_000)
   host.set({ isDeploying: true, replicas: replicas('restarting', 'serving', 'serving') })

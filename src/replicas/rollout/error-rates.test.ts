@@ -27,7 +27,7 @@ const flood = (client: string, status: number) =>
   Array.from({ length: 500 }, (_, index) => visits([client], `POST /page-${index}`, status))
 const worked = (page: string) => visits(['10.1.1.1'], page, 200)
 
-test('errors for several addresses make a release bad, and the text names no secret', () => {
+test('errors for several client addresses mark a release as bad, and the message contains no secrets', () => {
   const { state, errors } = ratesOf({
     before: [worked('POST /pay/4712/__')],
     new: [visits(crowd(3), 'POST /pay/4711/\u001b"?key=1', 502)],
@@ -36,7 +36,7 @@ test('errors for several addresses make a release bad, and the text names no sec
   expect(errorsText(errors)).toBe('30 errors for 3 client addresses: POST /pay/*/__ (502)')
 })
 
-test('one address cannot make a release bad, also with a whole IPv6 network', () => {
+test('a single client cannot mark a release as bad, even with a whole IPv6 network', () => {
   const network = ['2001:db8::1', '2001:db8:0:1::2', '2001:db8:0:ffff::3']
   expect(ratesOf({ new: flood('10.9.9.9', 500) }).verdict().state).toBe('good')
   expect(
@@ -44,13 +44,13 @@ test('one address cannot make a release bad, also with a whole IPv6 network', ()
   ).toBe('good')
 })
 
-test('one address cannot hide a bad release, by errors on the old servers or by a flood', () => {
+test('a single client cannot hide a bad release by causing errors on the old servers or by flooding the new ones', () => {
   const old = [worked('POST /pay'), visits(['10.9.9.9'], 'POST /pay', 500), ...flood('10.9.9.9', 500)]
   const fresh = [visits(crowd(3), 'POST /pay', 500), ...flood('10.9.9.9', 200)]
   expect(ratesOf({ before: old, old, new: fresh }).verdict().state).toBe('bad')
 })
 
-test('a page that has failed in both versions does not count, and hides no other page', () => {
+test('a page that fails in both releases is ignored, and does not hide errors on other pages', () => {
   const [broken, pay] = [visits(crowd(9), 'GET /icon', 500), visits(crowd(3), 'POST /pay', 500)]
   expect(ratesOf({ before: [broken], new: [broken] }).verdict().state).toBe('good')
   expect(
@@ -61,7 +61,7 @@ test('a page that has failed in both versions does not count, and hides no other
   })
 })
 
-test("a page does not count if an old server fails Muster's request, unless it has worked for visitors", () => {
+test("a page is ignored if an old server also fails Muster's request for it, unless it used to work for clients", () => {
   const failed = visits(crowd(3), 'GET /search', 500)
   const stateAfter = (before: ReturnType<typeof visits>) => {
     const rates = ratesOf({ before: [before], new: [failed] })
@@ -71,13 +71,13 @@ test("a page does not count if an old server fails Muster's request, unless it h
   expect([stateAfter([]), stateAfter(visits(crowd(2), 'GET /search', 200))]).toEqual(['good', 'bad'])
 })
 
-test('an outage that hits both versions on different pages does not count', () => {
+test('an outage that affects both releases on different pages is ignored', () => {
   const outage = (name: string) =>
     crowd(9).map(client => visits([client], `GET /${name}${client}`, 500))
   expect(ratesOf({ old: outage('a'), new: outage('b') }).verdict().state).toBe('good')
 })
 
-test('the errors of a few among many visitors do not count', () => {
+test('errors for only a few out of many clients are ignored', () => {
   const fresh = [visits(crowd(100), 'GET /', 200), visits(crowd(3), 'GET /odd', 500)]
   expect(ratesOf({ before: [worked('GET /odd')], new: fresh }).verdict().state).toBe('good')
 })
@@ -88,7 +88,7 @@ test.each([
   [5, 500, 'GET /', 'bad'],
   [5, 501, 'POST /pay', 'good'],
 ])(
-  'if %i addresses get %i for POST /pay, and %s has worked, the release is %s',
+  'if %i addresses get %i for POST /pay, and %s worked before, the release is %s',
   (count, status, page, state) => {
     const rates = ratesOf({ before: [worked(page)], new: [visits(crowd(count), 'POST /pay', status)] })
     expect(rates.verdict().state).toBe(state)

@@ -85,7 +85,7 @@ function standUp(script: Script = {}, saved: { states: DeployState[] | Error } =
   return { clock, jobs, reported, steps, history, begin, run, runUntil, untilEnd }
 }
 
-test('a deploy runs the migration, watches the first host, and then switches the others', async () => {
+test('a deploy runs the migration, runs the canary check on the first host, and then switches the other hosts', async () => {
   const { run, clock, steps, history } = standUp()
   const startMs = clock.nowMs()
   expect((await run({ watchFor: 20_000 })).end).toBe('done')
@@ -106,7 +106,7 @@ test.each<[string, Script]>([
   expect(steps.filter(step => step !== 'migration')).toEqual([])
 })
 
-test('if the first host crashes during its watch, all other hosts keep their version', async () => {
+test('if the release crashes during the canary check, all other hosts keep their current release', async () => {
   const rollouts = [READY, READY, CRASHED]
   const { run, steps, history } = standUp({ 'GET /v1/rollout': () => rollouts.shift() ?? READY })
   expect((await run()).end).toBe('failed')
@@ -114,7 +114,7 @@ test('if the first host crashes during its watch, all other hosts keep their ver
   expect(history.at(-1)).toContain('failed; 0 of 3 hosts done; web does not work on a')
 })
 
-test('a first host that fails its few requests is watched until it has five errors', async () => {
+test('the canary check continues until there are five errors if the first host fails the few requests that it gets', async () => {
   let visitors = 0
   const { run, clock, steps } = standUp({
     'GET /internal/pool-traffic': (): object => {
@@ -138,7 +138,7 @@ test('neither an ejected server nor a missing access log stops a deploy', async 
   expect(events.at(-1)).toMatchObject({ code: 'judged', traffic: 'unread' })
 })
 
-test('the hosts of a group switch together, also if one of them fails', async () => {
+test('the hosts in a group switch together, even if one of them fails', async () => {
   const { run, steps } = standUp({ 'GET /v1/rollout': node => (node === 'b' ? CRASHED : READY) })
   expect((await run({ atOnce: 2 })).end).toBe('failed')
   expect(steps).toEqual(['migration', 'a', 'b', 'c'])
@@ -157,7 +157,7 @@ test.each([
   expect(steps).toEqual(expected)
 })
 
-test('a host is asked again while its agent is silent', async () => {
+test('a host is asked again if its agent does not respond', async () => {
   let silences = 10
   const { run } = standUp({
     'GET /v1/rollout': node => (node === 'b' && silences-- > 0 ? undefined : READY),
@@ -166,7 +166,7 @@ test('a host is asked again while its agent is silent', async () => {
 })
 
 test.each(['interrupted', 'stopped', 'agent-stopped'])(
-  'a deploy that is %s switches no further host',
+  'a deploy that ends as %s does not switch any more hosts',
   async end => {
     let hangs = true
     const { begin, jobs, reported, runUntil, untilEnd, steps } = standUp({
@@ -183,7 +183,7 @@ test.each(['interrupted', 'stopped', 'agent-stopped'])(
   },
 )
 
-test('a second deploy finds the one that runs, on this host or on another', async () => {
+test('a second deploy finds the running deploy, whether it runs on this host or on another', async () => {
   const here = standUp(HANGS_AT_B)
   await here.begin()
   expect(await here.begin({ id: 'second' })).toEqual({ id: 'own', node: 'a' })
@@ -194,7 +194,7 @@ test('a second deploy finds the one that runs, on this host or on another', asyn
   expect(elsewhere.steps).toEqual([])
 })
 
-test('after an agent was killed, the next agent records the end of its deploy, and only once', async () => {
+test('after an agent is killed, the next agent records the end of its deploy exactly once', async () => {
   const saved = { states: [] }
   const killed = standUp(HANGS_AT_B, saved)
   await killed.begin()

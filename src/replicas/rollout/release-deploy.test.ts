@@ -66,20 +66,20 @@ async function switchesOf(...args: Parameters<typeof eventsOf>): Promise<string[
   )
 }
 
-test('a deploy wakes one replica of each service that sleeps', async () => {
+test('a deploy wakes one replica of each sleeping service', async () => {
   expect(await switchesOf({ a: [], b: ['web', 'jobs'] })).toEqual(['b jobs', 'a api', 'b web'])
 })
 
-test('the host with the fewest replicas tries a worker before any server, and the others come last', async () => {
+test('a worker is first tried on the host with the fewest replicas, before any server, and the other workers switch last', async () => {
   const switches = await switchesOf({ a: ['web', 'api', 'jobs', 'jobs'], b: [], c: ['jobs'] })
   expect(switches).toEqual(['c jobs', 'a web', 'a api', 'a jobs'])
 })
 
-test('a deploy that only adds a host wakes nothing', async () => {
+test('a deploy that only adds a host wakes no service', async () => {
   expect(await switchesOf({ a: [], b: [] }, 'a')).toEqual([])
 })
 
-test('each server is watched on the first host that runs it', async () => {
+test("each server's canary check runs on the first host that runs that server", async () => {
   expect(await watchedHosts({ a: ['web', 'api'], b: ['web', 'api'] })).toEqual(['a'])
   expect(await watchedHosts({ a: [], b: ['web', 'api'], c: ['web'] })).toEqual(['b'])
   expect(await watchedHosts({ a: ['web'], b: ['web'], c: ['api'] })).toEqual(['a', 'c'])

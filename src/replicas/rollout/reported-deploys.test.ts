@@ -21,7 +21,7 @@ function setUp() {
   }
 }
 
-test('a deploy is a job until its end, and learns who has stopped it', () => {
+test('a deploy is listed as a job until it ends, and is told who stopped it', () => {
   const { deploys, records } = setUp()
   deploys.report(PROGRESS)
   expect(deploys.jobs()).toMatchObject([
@@ -40,7 +40,7 @@ test('a deploy is a job until its end, and learns who has stopped it', () => {
   ])
 })
 
-test('the job of a silent agent goes, but its stop still holds if the agent wakes up', () => {
+test("an unresponsive agent's job is removed, but the request to stop it still applies if the agent comes back", () => {
   const { deploys, clock, records } = setUp()
   deploys.report(PROGRESS)
   deploys.stop('web', 'ben')
@@ -50,7 +50,7 @@ test('the job of a silent agent goes, but its stop still holds if the agent wake
   expect(deploys.report(PROGRESS)).toEqual({ stoppedBy: 'ben' })
 })
 
-test('a balancer keeps at most 32 deploys, and those that are over make room', () => {
+test('a load balancer tracks at most 32 deploys, and finished deploys make room for new ones', () => {
   const { deploys } = setUp()
   for (let id = 0; id < 32; id++) deploys.report({ ...PROGRESS, id: String(id) })
   expect(() => deploys.report(PROGRESS)).toThrow('32 deploys are already running')

@@ -42,7 +42,7 @@ function clusterWith(liarPool: string | undefined) {
 }
 
 test.each(['shop', 'blog', 'other', undefined])(
-  'a refused member does not count for the hosts of a service, if it names the pool %s',
+  "a refused member does not count as one of a service's hosts if it claims the pool %s",
   async pool => {
     const { on, countedOn } = clusterWith(pool)
     await on('lb-1').announce(SHOP)
@@ -53,7 +53,7 @@ test.each(['shop', 'blog', 'other', undefined])(
   },
 )
 
-test('all alive balancers must allow a member, and a removed list no longer counts', async () => {
+test('a member must be allowed by every live load balancer, and a removed allow_servers list no longer applies', async () => {
   const { members, on, countedOn } = clusterWith('shop')
   await on('lb-1').announce(SHOP)
   await on('lb-2').announce({ shop: { allow_servers: ['10.0.1.1', '10.0.2.1'] } })

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { lossesIn } from './balancer-news.ts'
 
-describe('the losses of a balancer', () => {
+describe('the hosts and replicas that a load balancer reports as lost', () => {
   const scaled = new Map([
     ['a', ['web']],
     ['b', ['web']],
@@ -16,21 +16,21 @@ describe('the losses of a balancer', () => {
     return lossesIn([{ name: 'web', servers }], scaled)
   }
 
-  test('a host is lost only if none of its servers takes traffic', () => {
+  test('a host is lost only if none of its servers is in rotation', () => {
     expect(lossesOf({ 'a:1': 'down', 'a:2': 'ready', 'b:1': 'ready' })).toEqual(['a:1'])
     expect(lossesOf({ 'a:1': 'down', 'a:2': 'drain', 'b:1': 'ready' })).toEqual(['a', 'a:1'])
   })
 
-  test('no single replica is blamed while most of the pool is down', () => {
+  test('individual replicas are not blamed while most of the pool is down', () => {
     expect(lossesOf({ 'a:1': 'down', 'a:2': 'down', 'b:1': 'down', 'b:2': 'ready' })).toEqual(['a'])
   })
 
-  test('a replica that the balancer ejects, because it fails again and again, is lost too', () => {
+  test('a replica that the load balancer ejects for flapping also counts as lost', () => {
     expect(lossesOf({ 'a:1': 'ejected-flapping', 'b:1': 'ready' })).toEqual(['a:1'])
     expect(lossesOf({ 'a:1': 'ejected-flapping', 'b:1': 'down', 'b:2': 'ready' })).toEqual([])
   })
 
-  test('a host is not lost because its first server is just being put into HAProxy', () => {
+  test('a host is not lost while its first server is still being added to HAProxy', () => {
     const server = {
       name: 'a:1',
       ip: '10.0.0.1',
@@ -41,7 +41,7 @@ describe('the losses of a balancer', () => {
     expect(lossesIn([{ name: 'web', servers: [server] }], scaled)).toEqual([])
   })
 
-  test('a host without scale is never named', () => {
+  test('a host without a scale setting is never reported', () => {
     expect(lossesOf({ 'c:1': 'down', 'b:1': 'ready' })).toEqual([])
   })
 })

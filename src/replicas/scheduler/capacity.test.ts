@@ -17,7 +17,7 @@ describe('the capacity of a host', () => {
     isFirst: false,
   }
 
-  test('a host takes as many replicas as its memory holds beside a reserve', () => {
+  test('a host takes as many replicas as fit into its memory, after keeping a reserve', () => {
     expect(capacityFor(web(), facts)).toEqual({ capacity: 7, unschedulable: undefined })
     expect(capacityFor(web(), { ...facts, freeBytes: 1.2 * GIB })).toEqual({
       capacity: 0,
@@ -25,13 +25,13 @@ describe('the capacity of a host', () => {
     })
   })
 
-  test('a measurement that is too high does not keep a service down for good', () => {
+  test('a memory measurement that is too high does not keep a service down forever', () => {
     expect(
       capacityFor(web(), { ...facts, replicas: 0, replicaBytes: 99 * GIB, isFirst: true }).capacity,
     ).toBe(1)
   })
 
-  test('a container needs its memory limit, although it uses less', () => {
+  test('a container counts with its full memory limit, even if it uses less', () => {
     expect(replicaBytesOf(web({ mem_limit: 2 * GIB }), GIB)).toBe(2 * GIB)
     expect(replicaBytesOf(web(), GIB)).toBe(GIB)
   })
@@ -44,7 +44,7 @@ describe('the capacity of a host', () => {
     })
   })
 
-  test('a host without the image takes none, and says so only when the pull has failed', () => {
+  test('a host without the image takes no replicas, and gives that as the reason only after the pull failed', () => {
     expect(capacityFor(web(), { ...facts, hasImage: undefined })).toEqual({
       capacity: 0,
       unschedulable: undefined,

@@ -30,7 +30,7 @@ function hostWith(balancers: Record<string, Record<string, string> | 'silent'>) 
   return { time, countOf: async (host: string) => (await inTraffic.ask('web'))(host) }
 }
 
-test('a replica counts only when it gets traffic from every balancer', async () => {
+test('a replica counts only once every load balancer has it in rotation', async () => {
   const { countOf } = hostWith({
     'lb-1': { a: 'ready', 'b:20000': 'ready', 'b:20001': 'ready', c: 'ready' },
     'lb-2': { a: 'ready', 'b:20000': 'ready', 'b:20001': 'entering', c: 'maint' },
@@ -38,12 +38,12 @@ test('a replica counts only when it gets traffic from every balancer', async () 
   expect([await countOf('b'), await countOf('c'), await countOf('d')]).toEqual([1, 0, 0])
 })
 
-test('a balancer that sends nothing to this host does not hold up its drain', async () => {
+test('a load balancer that sends no traffic to this host does not delay its drain', async () => {
   const { countOf } = hostWith({ 'lb-1': { a: 'down', b: 'down' }, 'lb-2': {} })
   expect(await countOf('b')).toBe(Infinity)
 })
 
-test('a silent balancer holds up a drain for 10 s', async () => {
+test('an unresponsive load balancer delays a drain by 10 s', async () => {
   const { time, countOf } = hostWith({ 'lb-1': { a: 'ready', b: 'ready' }, 'lb-2': 'silent' })
   expect(await countOf('b')).toBe(0)
   time.nowMs = 10_000

@@ -3,7 +3,7 @@ import { RecordCopy } from '../../cluster/tags/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import { RecordWait } from './record-wait.ts'
 
-test('starts wait for the record of an alive member, but a member cannot hold them back for long', () => {
+test("starting replicas waits for a live member's record, but a member cannot delay it for long", () => {
   const wait = new RecordWait()
   const isWaitingAt = (second: number, isStale: boolean, status = 'alive') => {
     const member = { status, tags: {}, record: { ...RecordCopy.EMPTY.record, isStale } }

@@ -40,13 +40,13 @@ function readyReplica() {
   }
 }
 
-test('a replica that the balancer cannot reach fails, also if the balancer was silent at first', async () => {
+test('a replica that the load balancer cannot reach fails, even if the load balancer did not respond at first', async () => {
   const stateAfter = readyReplica()
   expect(await stateAfter('silent', 5)).toBe('serving')
   expect(await stateAfter('refuses', 15)).toBe('failed')
 })
 
-test('a balancer that was silent for long gets time to take a replica into traffic', async () => {
+test('a load balancer that was unresponsive for a long time gets time to put a replica into rotation', async () => {
   const stateAfter = readyReplica()
   await stateAfter('silent', 60)
   expect(await stateAfter('refuses', 5)).not.toBe('failed')

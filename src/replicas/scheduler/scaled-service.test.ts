@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { emptyLocalReplicas, type LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import { isHandingOver } from './scaled-service.ts'
 
-test('a leaving host waits for a host whose starts have failed earlier, but not for one whose starts fail now', () => {
+test('a leaving host waits for a host whose starts failed earlier, but not for one whose starts are failing now', () => {
   const own = emptyLocalReplicas({ desired: 2, serving: 2, isDrained: true })
   const waitsFor = (other: Partial<LocalReplicas>) => isHandingOver(own, [emptyLocalReplicas(other)])
 

@@ -267,7 +267,7 @@ async function useBackups(lb: string, ip: string): Promise<void> {
   check('GET /internal/backup-file', body)
 }
 
-test('real agents answer each request with the fields of its schema, and with no others', async () => {
+test('real agents respond to every request with exactly the fields that its schema describes', async () => {
   await shareAddress()
   await using tier = await Tier.open()
   const { lb, web } = await standUp(tier)

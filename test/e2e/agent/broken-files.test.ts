@@ -10,7 +10,7 @@ import { members } from '../../harness/members.ts'
 import { sentencesIn, Tier } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 
-test('a key ring that is torn on the very first start is said and left as it is; without its keys nothing is gossiped', async () => {
+test('an agent whose keyring file is truncated on its first start reports it, leaves the file alone and exits', async () => {
   const content = '["EBESExQVFhcYGRobHB'
   await using cluster = Tier.ofAgents()
   const path = join(cluster.directory, 'keyring.json')

@@ -11,7 +11,7 @@ const APP = `require('http').createServer((q, a) => {
   a.end()
 }).listen(3000, process.argv[2])`
 
-test('a service can write its log on a full disk, and doctor and status name the disk', async () => {
+test('a service can still write its log on a full disk, and `muster doctor` and `muster status` report the disk', async () => {
   await using tier = await Tier.open()
   const [state, app] = [join(tier.directory, 'web-1/s'), join(tier.directory, 'app.cjs')]
   await tier.exec('sh', '-c', `mkdir -p ${state} && mount -t tmpfs -o size=4m tmpfs ${state}`)
@@ -58,7 +58,7 @@ test('a replica that starts on a full disk gets space for its log', async () => 
   await agent.process.untilOutput('jobs.2: started')
 })
 
-test('a sink gets the access log, although the disk is full', { tags: 'slow' }, async () => {
+test('a log sink receives the access log even when the disk is full', { tags: 'slow' }, async () => {
   await using tier = await Tier.open()
   const [state, file] = [join(tier.directory, 'lb/s'), join(tier.directory, 'all.json')]
   await tier.exec('sh', '-c', `mkdir -p ${state} && mount -t tmpfs -o size=8m tmpfs ${state}`)
@@ -75,7 +75,7 @@ test('a sink gets the access log, although the disk is full', { tags: 'slow' }, 
   await until(() => existsSync(file) && readFileSync(file, 'utf8').includes('/page-100'))
 })
 
-test('a sink that keeps up gets all lines, although the disk of the logs is full', {
+test('a log sink that keeps up receives every line even when the disk with the logs is full', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

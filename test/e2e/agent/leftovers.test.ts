@@ -18,7 +18,7 @@ function marked(mark: string): string[] {
   })
 }
 
-test('a test run that is killed leaves no process and no file', async () => {
+test('a test run that is killed leaves no processes or files behind', async () => {
   const mark = `LEFTOVERS_OF_MUSTER=${process.pid}.${performance.now()}`
   const [name, value] = mark.split('=') as [string, string]
   const script =
@@ -41,7 +41,7 @@ test('a test run that is killed leaves no process and no file', async () => {
   expect(existsSync(printed.trim())).toBe(false)
 })
 
-test('a test run has the exit status of its command', async () => {
+test('a test run exits with the status of its command', async () => {
   const child = spawn('sh', [ALONE, 'sh', '-c', 'exit 7'])
   expect(await new Promise(done => child.once('exit', done))).toBe(7)
 })

@@ -45,7 +45,7 @@ async function startsFor(tier: Tier, services: object, pids: string): Promise<Ti
   return agent
 }
 
-test.concurrent('a signal ends an agent that is still starting, a second one hurries it, and no service is left running', {
+test.concurrent('SIGTERM stops an agent that is still starting, a second SIGTERM speeds that up, and no service is left running', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -64,7 +64,7 @@ test.concurrent('a signal ends an agent that is still starting, a second one hur
   await expect(tier.signal(Number(linesOf(pids)[0]), '0')).rejects.toThrow()
 })
 
-test.concurrent('with stop_timeout, an agent ends in time although its service does not', async () => {
+test.concurrent('with stop_timeout, an agent exits in time even if its service ignores SIGTERM', async () => {
   await using tier = await Tier.open()
   const pids = join(tier.directory, 'pids')
   const services = { slow: { command: stubborn(pids), stop: { timeout: '1h' } } }
@@ -80,7 +80,7 @@ test.concurrent('with stop_timeout, an agent ends in time although its service d
   await expect(tier.signal(Number(linesOf(pids)[0]), '0')).rejects.toThrow()
 })
 
-test.concurrent('a command after -- prints its output untouched, and the agent ends with its status when it fails for good', async () => {
+test.concurrent('the output of a command after -- is printed unchanged, and the agent exits with its status once it fails permanently', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-command-'))
   const app = 'printf "\\033[32mhello\\033[0m %s\\n" "$PORT"; exit 7'
   const dirs = ['--state-dir', join(directory, 's'), '--run-dir', join(directory, 'r')]
@@ -94,7 +94,7 @@ test.concurrent('a command after -- prints its output untouched, and the agent e
   expect(status).toBe(7)
 })
 
-test.concurrent('after SIGUSR2 during the start of an agent its services run on, and the next agent adopts them', {
+test.concurrent('if an agent gets SIGUSR2 while it is starting, its services keep running and the next agent adopts them', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -188,7 +188,7 @@ test.concurrent('a service that is renamed in the configuration is drained and r
   expect(load.stats()).toMatchObject({ lost: 0, inFlight: 0 })
 })
 
-test.concurrent('HAProxy stops when the configuration has no balancer any more, and runs on when only its command has changed', {
+test.concurrent('HAProxy stops when `balancer` is removed from the configuration, but keeps running if only its command changed', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -222,7 +222,7 @@ test.concurrent('HAProxy stops when the configuration has no balancer any more, 
   await expect(tier.signal(Number(pid), '0')).rejects.toThrow()
 })
 
-test.concurrent('an agent with an impossible configuration exits with 2 before it starts any service', async () => {
+test.concurrent('an agent with an invalid configuration exits with status 2 before it starts any service', async () => {
   await using tier = await Tier.open()
   const mark = join(tier.directory, 'started')
   const services = { mark: { command: ['touch', mark] } }
@@ -261,7 +261,7 @@ test.concurrent('an agent with an impossible configuration exits with 2 before i
   expect(existsSync(mark)).toBe(false)
 })
 
-test.concurrent('a balancer with a broken template starts with the last good file, and says so', {
+test.concurrent('a load balancer with a broken template starts with the last good haproxy.cfg, and logs the problem', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

@@ -32,7 +32,7 @@ function muster(agent: TierAgent, ...args: string[]): Promise<Outcome> {
 const roleOf = async (agent: TierAgent, name: string) =>
   (await members(agent)).find(row => row.name === name)?.tags['role']
 
-test.concurrent('a node keeps its role when a running balancer is taken out of its configuration, and gets none when one is added', async () => {
+test.concurrent("removing or adding `balancer` in a running agent's configuration doesn't change the node's role", async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer({}, { node: {} })
   const web = tier.backend('web-2', 2)
@@ -69,7 +69,7 @@ test.concurrent('a node keeps its role when a running balancer is taken out of i
   )
 })
 
-test.concurrent('after SIGHUP, status, doctor and the event log name a broken configuration until it is repaired', async () => {
+test.concurrent('after SIGHUP, status, doctor and the event log report a broken configuration until it is fixed', async () => {
   await using tier = await Tier.open()
   const agent = tier.muster('solo', 1, {})
   await eventually(
@@ -103,7 +103,7 @@ test.concurrent('after SIGHUP, status, doctor and the event log name a broken co
   expect((await muster(agent, 'doctor')).code).toBe(0)
 })
 
-test.concurrent('max_connections and watch change with apply, and change back', async () => {
+test.concurrent('max_connections and watch can be changed and reverted while the agent runs', async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer()
   await eventually(
@@ -132,7 +132,7 @@ test.concurrent('max_connections and watch change with apply, and change back', 
   await balancer.process.untilOutput('no longer watching the configuration')
 })
 
-test.concurrent('a service that does not become ready restarts at once when its configuration is corrected', async () => {
+test.concurrent("a service that doesn't become ready is restarted immediately when its configuration is corrected", async () => {
   await using tier = await Tier.open()
   const agent = tier.muster('solo', 1, { services: tier.services('solo', 1) })
   const service = async () => (await agent.status()).services[0]

@@ -66,7 +66,7 @@ test('muster prints data to standard output and messages to standard error, and 
   ])
 })
 
-test('muster exits with 1 for a failure, 2 for wrong usage and 3 without an agent, and says what to do', async () => {
+test('muster exits with 1 on failure, 2 on a usage error and 3 without an agent, and says what to do', async () => {
   const [keys, usage, format, nobody] = await Promise.all([
     muster('keys', '-list'),
     muster('members', '-nam', 'x'),
@@ -85,7 +85,7 @@ test('muster exits with 1 for a failure, 2 for wrong usage and 3 without an agen
   expect((await muster('force-leave', 'n1.')).exit).toBe(1)
 })
 
-test('without an agent, commands name the log of the unit and the error in the configuration, or muster init', () => {
+test("without an agent, commands point to the unit's log and the configuration error, or suggest muster init or muster up", () => {
   const directory = mkdtempSync(join(tmpdir(), 'systemctl-'))
   const state = (text: string) =>
     writeFileSync(join(directory, 'systemctl'), `#!/bin/sh\nprintf '${text}'\n`, { mode: 0o755 })
@@ -125,7 +125,7 @@ test('muster members -watch runs until Ctrl-C and exits with 0', async () => {
   expect(await watch.end('SIGINT')).toBe(0)
 })
 
-test('muster reports output that it cannot write, and ends silently when the reader of a pipe has gone', () => {
+test("muster reports output that it can't write, but exits silently if the reader has closed the pipe", () => {
   const shell = (line: string) =>
     spawnSync('bash', ['--norc', '-c', line, 'bash', process.execPath, MUSTER], { encoding: 'utf8' })
   const full = shell('"$1" "$2" version > /dev/full')

@@ -26,7 +26,7 @@ function siteWith(tier: Tier, pools: object): object {
   return { balancer: { stats: `${tier.ip(1)}:1936`, frontends, pools } }
 }
 
-test('plan shows what apply then does', async () => {
+test('`muster plan` shows the changes that `muster apply` then makes', async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer({}, siteWith(tier, { web: { timeouts: { server: '30s' } } }))
   tier.backend('web-1', 2)
@@ -98,7 +98,7 @@ test('apply changes nothing when one part of the configuration cannot be applied
   expect((await muster(balancer, 'status')).stdout).not.toContain('was not applied')
 })
 
-test('a failed apply returns to the text that the template had before', async () => {
+test('a failed apply rolls back to the previous contents of the template', async () => {
   await using tier = await Tier.open()
   const path = join(tier.directory, 'site.hbs')
   writeFileSync(path, siteTemplate(tier, 'balance roundrobin'))
@@ -117,7 +117,7 @@ test('a failed apply returns to the text that the template had before', async ()
   )
 })
 
-test('watched files are applied when they change, and a broken one is reported once and not used', {
+test('watched files are applied when they change, and a broken file is reported once and not used', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

@@ -87,7 +87,7 @@ async function closed(server: Server): Promise<void> {
   await new Promise(done => server.close(done))
 }
 
-test('muster prove exits with 0 for a site that loses nothing, and shows all kinds of requests and the marks of the command', async () => {
+test("muster prove exits with 0 if no request is lost, and reports each kind of request under the command's marks", async () => {
   const told = `echo hello; ${process.execPath} ${MUSTER} prove mark second; sleep 0.3`
   const { code, output } = await prove(
     '--url',
@@ -108,7 +108,7 @@ test('muster prove exits with 0 for a site that loses nothing, and shows all kin
   expect(code).toBe(0)
 })
 
-test('muster prove exits with 1 for a site that loses requests, and shows what became of them', async () => {
+test('muster prove exits with 1 if the site loses requests, and shows what happened to them', async () => {
   const server = await proxy(3001, nth => (nth % 20 === 19 ? 'lose' : 'pass'))
   const { code, output } = await prove('--url', `http://${IP}:3001/`, ...LOAD, '--', 'sleep', '0.5')
   await closed(server)
@@ -117,7 +117,7 @@ test('muster prove exits with 1 for a site that loses requests, and shows what b
   expect(code).toBe(1)
 })
 
-test('muster prove finds POSTs that ran twice with the ledger of the server', async () => {
+test("muster prove uses the server's ledger to find POST requests that ran twice", async () => {
   let posts = 0
   const server = await proxy(3002, (_, method) =>
     method === 'POST' && posts++ % 10 === 0 ? 'double' : 'pass',
@@ -137,7 +137,7 @@ test('muster prove finds POSTs that ran twice with the ledger of the server', as
   expect(code).toBe(1)
 })
 
-test('muster prove counts requests in flight at an announced kill as unknown', async () => {
+test('muster prove counts requests that were in flight during an announced kill as unknown', async () => {
   const cut = join(directory, 'cut')
   const untilNextCut = `rm -f ${cut}; until [ -e ${cut} ]; do sleep 0.05; done`
   const silent = createServer((asked, response) => {
@@ -159,7 +159,7 @@ test('muster prove counts requests in flight at an announced kill as unknown', a
   expect(total.lost).toBeGreaterThan(0) // Requests that were cut off before the kill began still count as lost.
 })
 
-test('muster prove fails when its command fails, and does not run it when the site does not answer', async () => {
+test("muster prove fails if its command fails, and doesn't run the command if the site doesn't respond", async () => {
   const failing = await prove('--url', APP, ...LOAD, '--', 'sh', '-c', 'exit 7')
   expect(failing.output).toMatch('COMMAND failed: exit code 7')
   expect(failing.code).toBe(1)
@@ -169,7 +169,7 @@ test('muster prove fails when its command fails, and does not run it when the si
   expect(nowhere.code).toBe(1)
 })
 
-test('muster prove ends its command when it is interrupted, and prints the table so far', async () => {
+test('when muster prove is interrupted, it stops its command and prints the results so far', async () => {
   const run = new TestProcess([
     process.execPath,
     MUSTER,
@@ -187,7 +187,7 @@ test('muster prove ends its command when it is interrupted, and prints the table
   expect(run.output).toMatch(/^total +all /m)
 })
 
-test('muster prove churn loses nothing in joins, leaves, crashes, freezes and reloads', {
+test('muster prove churn loses no requests during joins, leaves, crashes, freezes and reloads', {
   tags: 'slow',
 }, async () => {
   programPath('haproxy')

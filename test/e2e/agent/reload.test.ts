@@ -17,7 +17,7 @@ import { eventually } from '../../harness/wait.ts'
 const tagsOf = async (agent: ClusterAgent) =>
   (await members(agent)).find(row => row.name === agent.name)?.tags ?? {}
 
-test('SIGHUP applies the tags of the files and keeps the tags that were set at run time, which Serf drops', async () => {
+test('SIGHUP applies the tags from the configuration files and, unlike Serf, keeps tags that were set at run time', async () => {
   await using cluster = Tier.ofAgents()
   const found: Record<string, Readonly<Record<string, string>>> = {}
   for (const [host, kind] of (['serf', 'muster'] as const).entries()) {
@@ -39,7 +39,7 @@ test('SIGHUP applies the tags of the files and keeps the tags that were set at r
   })
 })
 
-test("SIGHUP reads the user's template again, and a wrong template or configuration changes nothing", {
+test("SIGHUP reloads the user's template, and an invalid template or configuration changes nothing", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -70,7 +70,7 @@ test("SIGHUP reads the user's template again, and a wrong template or configurat
   expect(await ask(tier.site)).toBe('web-2')
 })
 
-test('a balancer serves the loopback port of its own host, and drains it before a restart', async () => {
+test('a load balancer sends requests to a loopback port on its own host, and drains that server before a restart', async () => {
   await using tier = await Tier.open()
   const ip = tier.ip(9) // The cluster gossips on a different loopback address.
   const script = `http.createServer((_, r) => setTimeout(() => r.end(), 300)).listen(process.env.PORT, '${ip}')`
@@ -84,7 +84,7 @@ test('a balancer serves the loopback port of its own host, and drains it before 
   expect(await restart).toContain('web: ready, and in rotation in pool web')
 })
 
-test('after a failed apply, all old settings are active, and a crash starts the old version', async () => {
+test('after a failed apply, all previous settings are active, and a crashed service restarts with the previous version', async () => {
   await using tier = await Tier.open()
   const command = [
     process.execPath,
@@ -125,7 +125,7 @@ test('after a failed apply, all old settings are active, and a crash starts the 
   expect(await tier.ask(host, 'restart', 'web')).toContain('web: ready')
 })
 
-test('SIGHUP starts, changes and stops services without losing a request: new ones are ready before old ones are drained', async () => {
+test('SIGHUP adds, changes and removes services without losing a request, because old instances drain after new ones are ready', async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2)

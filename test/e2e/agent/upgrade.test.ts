@@ -94,7 +94,7 @@ async function untilBack(agents: readonly TierAgent[], before: readonly number[]
   )
 }
 
-test('replacing the agents of balancer and servers by handover or kill -9 loses no request and restarts no process', async () => {
+test('replacing the agents on the load balancer and servers by handover or kill -9 loses no request and restarts no process', async () => {
   await using tier = await Tier.open()
   const { agents, pids } = await standUp(tier)
   await using load = loadOn(tier, { rates: RATES })
@@ -116,7 +116,7 @@ test('replacing the agents of balancer and servers by handover or kill -9 loses 
   await expectNothingLost(tier, load)
 })
 
-test("HAProxy's program is replaced under load by the same master process, and a broken file changes nothing", {
+test("HAProxy's binary is replaced under load without a new master process, and a broken binary changes nothing", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -185,7 +185,7 @@ test('new certificates are served after an apply without a reload', async () => 
   await expectNothingLost(tier, load)
 })
 
-test('agents that s6 takes over and restarts adopt what runs, and a stop by s6 drains', {
+test('agents that s6 starts or restarts adopt the running processes, and stopping an agent through s6 drains its service', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -282,7 +282,7 @@ serverurl=unix://${socket}
   await expect(tier.exec('grep', '-q', 'sleep', `/proc/${service}/cmdline`)).rejects.toThrow()
 })
 
-test('the systemd unit is valid, and restarting the agent as it says loses nothing', {
+test('the systemd unit is valid, and the signals with which it restarts or reloads the agent lose no request', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

@@ -76,7 +76,7 @@ async function untilCounted(tier: Tier, lb: TierAgent): Promise<void> {
   }
 }
 
-test.concurrent("refused connections have failed, but neither requests for foreign names nor those that the operator's rules deny", {
+test.concurrent("refused connections count as failed, but requests for unknown domains or denied by the operator's rules don't", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -124,7 +124,7 @@ test.concurrent("refused connections have failed, but neither requests for forei
   expect(await metricsOf(lb)).toContain(`muster_requests_failed_total{pool=""} ${failed}\n`)
 })
 
-test.concurrent('an early response to an upload counts by its status, and a response that breaks off has failed', {
+test.concurrent('an early response to an upload is counted by its status, and a truncated response counts as failed', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -143,7 +143,7 @@ test.concurrent('an early response to an upload counts by its status, and a resp
   expect(why.servers[0]?.traffic).toMatchObject({ responseErrors: 1 })
 })
 
-test.concurrent('4xx are counted for each pool, without clients that gave up, and a restart loses no count', {
+test.concurrent('4xx responses are counted per pool, excluding clients that gave up, and the counts survive a restart', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

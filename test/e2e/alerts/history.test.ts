@@ -38,7 +38,7 @@ async function recordsOf(agent: TierAgent, ...args: string[]): Promise<HistoryPa
 const joined = (records: HistoryPage['records']) =>
   records.flatMap(record => (record.kind === 'member' && record.event === 'join' ? record.member : []))
 
-test.concurrent('an agent that was killed and restarted shows the earlier history and who was in the pool', async () => {
+test.concurrent('an agent that was killed and restarted shows the earlier history, including which servers were in the pool', async () => {
   await using tier = await Tier.open()
   const first = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2)
@@ -97,7 +97,7 @@ test.concurrent('an agent that was killed and restarted shows the earlier histor
   expect((await history(second, '--at', 'noon')).code).toBe(2)
 })
 
-test.concurrent("the history of a time without an agent shows HAProxy's servers, drained ones stay drained, and serving ones do not enter again (own template)", async () => {
+test.concurrent("with a custom template, a restarted agent's history shows the same ready and drained servers, and no new change", async () => {
   await using tier = await Tier.open()
   const path = join(tier.directory, 'site.hbs')
   writeFileSync(path, siteTemplate(tier))

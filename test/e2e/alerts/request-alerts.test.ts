@@ -82,7 +82,7 @@ async function untilStatus(lb: TierAgent, status: Status, act: () => Promise<unk
   return summary?.alert
 }
 
-test.concurrent('requests that hang are an outage, although the health check passes', async () => {
+test.concurrent('requests that hang are reported as an outage, even though the health check passes', async () => {
   await using tier = await Tier.open()
   const lb = await siteOf(tier, 1)
   const alert = await untilStatus(lb, 'outage', () =>
@@ -93,7 +93,7 @@ test.concurrent('requests that hang are an outage, although the health check pas
   )
 })
 
-test.concurrent('doctor names timeouts.server, an unlisted proxy, and the address that has the connections', {
+test.concurrent('doctor reports server timeouts, a proxy missing from trusted_proxies, and a client that holds most connections', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -127,7 +127,7 @@ test.concurrent('doctor names timeouts.server, an unlisted proxy, and the addres
   for (const socket of sockets) socket.destroy()
 })
 
-test.concurrent('a GET crashes two of three servers, the same GET again crashes one, and doctor names it', async () => {
+test.concurrent('a GET that crashes servers reaches two of three the first time and only one the next time, and doctor reports it', async () => {
   await using tier = await Tier.open()
   const lb = await siteOf(tier, 3)
   const crash = async () => [await curl(...STATUS, `${tier.site}export`), tier.executed().length]
@@ -136,7 +136,7 @@ test.concurrent('a GET crashes two of three servers, the same GET again crashes 
   expect(await crash()).toEqual(['502 ', 3])
 })
 
-test.concurrent('requests that a tarpit of the operator catches are not listed as failed', async () => {
+test.concurrent("requests that are caught by the operator's tarpit rule aren't listed as failed", async () => {
   await using tier = await Tier.open()
   const lines = 'timeout tarpit 1ms\nhttp-request tarpit if { path /wp-login }'
   const lb = await siteOf(tier, 1, { extra: { pools: { web: lines } } })
@@ -149,14 +149,14 @@ test.concurrent('requests that a tarpit of the operator catches are not listed a
   expect(why).not.toContain('/wp-login')
 })
 
-test.concurrent('a response that the server breaks off is named', async () => {
+test.concurrent('an alert reports a response that the server aborted', async () => {
   await using tier = await Tier.open()
   const lb = await siteOf(tier, 1)
   const alert = await untilStatus(lb, 'degraded', () => curl(`${tier.site}report`))
   expect(alert?.description).toContain('aborted its response to GET /report')
 })
 
-test.concurrent('gRPC calls that fail by the fault of the server are an outage, although their HTTP status is 200', async () => {
+test.concurrent('gRPC calls that fail with a server error are reported as an outage, even though their HTTP status is 200', async () => {
   await using tier = await Tier.open()
   const lb = await siteOf(tier, 1, { pools: { web: { protocol: 'h2' } } }, GRPC_APPLICATION)
   const call = (method: string) =>

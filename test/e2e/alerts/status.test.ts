@@ -17,7 +17,7 @@ import { apiRequest } from '../../../src/cluster/api/index.ts'
 
 const statusOn = async ({ socket }: TierAgent) => (await apiRequest(socket, 'GET /v1/summary')).summary
 
-test('every host has the same status, and notify tells the start and the end of a fault', async () => {
+test('every host shows the same status, and the notify command runs when an outage starts and when it is resolved', async () => {
   await using tier = await Tier.open()
   const told = join(tier.directory, 'told')
   const notify = `echo "$NOTIFY_STATUS_BEFORE > $NOTIFY_STATUS: $NOTIFY_SUMMARY" >> ${told}`
@@ -75,7 +75,7 @@ test('every host has the same status, and notify tells the start and the end of 
   )
 })
 
-test("with an own template, a backend's requests count for its pool, and those of a statistics page do not count", async () => {
+test("with a custom template, a backend's requests count toward its pool, and requests for a statistics page don't count", async () => {
   await using tier = await Tier.open()
   const template = join(tier.directory, 'template')
   const page = `listen page\n  bind ${tier.ip(1)}:9000\n  mode http\n  stats uri /stats\n`
@@ -100,7 +100,7 @@ test("with an own template, a backend's requests count for its pool, and those o
   expect(series).toMatchObject({ requests: 1, failed: 1 })
 })
 
-test('two balancers send one message for a worker that keeps crashing, and all views name it', {
+test('two load balancers send only one notification for a worker that keeps crashing, and both show the alert', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -138,7 +138,7 @@ test('two balancers send one message for a worker that keeps crashing, and all v
   ])
 })
 
-test('a balancer names a variable that differs, a cookie that is too large, and a slow path', async () => {
+test('a load balancer reports an environment variable that differs between hosts, an oversized cookie and a slow path', async () => {
   await using tier = await Tier.open()
   tier.webapp = join(tier.directory, 'app.mjs')
   writeFileSync(
@@ -170,7 +170,7 @@ test('a balancer names a variable that differs, a cookie that is too large, and 
   expect(report.failures?.[0]?.slow).toContainEqual(expect.objectContaining({ path: '/report' }))
 })
 
-test('an application that the balancer does not have is an outage, and the next step is to deploy it', {
+test('an application without a route on the load balancer is an outage, and the status suggests deploying it again', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

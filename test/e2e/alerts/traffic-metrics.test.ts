@@ -46,7 +46,7 @@ function askTimes(times: number, url: (index: number) => string): Promise<string
   return Promise.all(Array.from({ length: times }, (_, index) => ask(url(index))))
 }
 
-test('the metrics are those of both balancers, lose nothing in a reload, and name the requests that fail', async () => {
+test('the metrics cover both load balancers, lose no counts during a reload, and list the requests that failed', async () => {
   await using tier = await Tier.open()
   const cluster = { encrypt: randomBytes(32).toString('base64') }
   const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
@@ -127,7 +127,7 @@ test('the metrics are those of both balancers, lose nothing in a reload, and nam
   await tier.signal('lb-2', 'CONT')
 })
 
-test('the history outlives a killed agent, and the new agent does not count old requests again', {
+test("the traffic history survives a killed agent, and the new agent doesn't count old requests again", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

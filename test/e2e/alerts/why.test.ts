@@ -141,7 +141,7 @@ async function untilBalances(lb: TierAgent): Promise<void> {
 
 const CHECK = { check: { http: '/up', interval: '200ms', timeout: '1s', fall: 3 } }
 
-test.concurrent('the first line of muster why names what is wrong with a server, member or tags of a plain Serf agent', async () => {
+test.concurrent('the first line of muster why says what is wrong with the server, membership or tags of a plain Serf agent', async () => {
   await using tier = await Tier.open()
   const lb = balancer(tier, { web: CHECK, solo: CHECK })
   await untilBalances(lb)
@@ -297,7 +297,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
   })
 })
 
-test.concurrent('muster why says that somebody has changed a server in HAProxy by hand', async () => {
+test.concurrent('muster why reports that someone manually changed a server in HAProxy', async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer({}, { services: tier.services('lb', 1) }, LONG_TIMEOUT_CHECK)
   await eventually(
@@ -329,7 +329,7 @@ function own(
   return tier.muster(name, host, { cluster: { ...LOCAL, join: [tier.gossip(1)] }, services, ...more })
 }
 
-test.concurrent("muster why explains the state of a service, asked at the balancer and at the service's own host", {
+test.concurrent("muster why explains the state of a service, both on the load balancer and on the service's host", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -480,7 +480,7 @@ function soundTemplate(tier: Tier, line: string): string {
   return siteTemplate(tier, line).replace('defaults\n', `defaults\n  ${settings.join('\n  ')}\n`)
 }
 
-test.concurrent('muster why explains trouble with the template, configuration, HAProxy or disk of a balancer that still serves', {
+test.concurrent('muster why explains problems with the template, configuration, HAProxy or disk of a running load balancer', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -563,7 +563,7 @@ test.concurrent('muster why explains trouble with the template, configuration, H
   expect(thawed.text).not.toContain('was not applied')
 })
 
-test.concurrent('muster why explains a node that finds nobody to join, a cluster without a balancer, and a name that two nodes have', {
+test.concurrent("muster why explains a node that can't join, a cluster without a load balancer, and two nodes with the same name", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -599,7 +599,7 @@ test.concurrent('muster why explains a node that finds nobody to join, a cluster
   ).toBe(1)
 })
 
-test.concurrent('muster why tells a balancer that is cut off from members that failed, and explains a loopback address', {
+test.concurrent('muster why distinguishes an isolated load balancer from failed members, and explains a loopback address', {
   tags: 'slow',
 }, async () => {
   const hosts = await Machines.open([1, 2, 3])

@@ -58,7 +58,7 @@ test.concurrent.each([
   ['uploads over HTTP/2', [VISITOR], '203.0.113.7'],
   ['downloads', [], VISITOR],
 ] as const)(
-  'slow %s of one visitor do not stop an application',
+  "slow %s from one client don't block an application",
   { tags: 'slow' },
   async (kind, trusted_proxies, named) => {
     await using tier = await Tier.open()
@@ -93,7 +93,7 @@ createServer((request, response) => {
   queue = queue.then(() => new Promise(done => setTimeout(done, 200))).then(() => response.end(String(before, length--)))
 }).listen(process.env.PORT, process.env.HOST)`
 
-test('a bot that floods a slow page gets a small share of the server, and is named', {
+test('a bot that floods a slow page only gets a small share of the server, and the status reports it', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -122,7 +122,7 @@ import { createServer } from 'node:http'
 createServer(({ url }, response) => url === '/events' ? response.flushHeaders() : response.end())
   .listen(process.env.PORT, process.env.HOST)`
 
-test('the status counts the requests above a default limit as failed, but not those above a rate_limit', async () => {
+test('the status counts requests that exceed a default limit as failed, but not those that exceed a rate_limit', async () => {
   await using tier = await Tier.open()
   tier.webapp = join(tier.directory, 'app.mjs')
   writeFileSync(tier.webapp, STREAMING_APPLICATION)

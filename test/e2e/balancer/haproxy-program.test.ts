@@ -26,7 +26,7 @@ function untilStatusHas(lb: TierAgent, pattern: RegExp) {
   )
 }
 
-test.concurrent('a new program of HAProxy takes over without a lost request, and a broken one does not', {
+test.concurrent("a new HAProxy binary takes over without losing a request, and a broken binary isn't used", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -67,7 +67,7 @@ test.concurrent('a new program of HAProxy takes over without a lost request, and
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0 })
 })
 
-test.concurrent('an alert names the limit of open files, if it is lower than max_connections needs', async () => {
+test.concurrent('an alert reports a limit on open files that is too low for max_connections', async () => {
   await using tier = await Tier.open()
   tier.node = join(tier.directory, 'node')
   install(tier.node, `#!/bin/sh\nulimit -n 1024\nulimit -Sn 256\nexec ${process.execPath} "$@"`)

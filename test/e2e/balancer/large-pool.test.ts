@@ -47,7 +47,7 @@ function namedIn(path: string): string[] {
   return Array.from(lines, line => line[1] ?? '')
 }
 
-test('2,000 servers join at once, and one that leaves then takes a few socket commands and no reload', {
+test('after 2,000 servers join at once, removing one takes a few socket commands and no reload', {
   tags: 'slow',
 }, async () => {
   await using scope = new Scope()

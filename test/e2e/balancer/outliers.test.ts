@@ -70,23 +70,26 @@ const detectionsOf = async (lb: TierAgent) => (await lb.status()).balancer?.dete
 test.concurrent.each([
   ['block', 'is not answering any requests', 'hung', {}],
   ['break', 'is returning errors', 'failing', { scale: 2 }],
-])('a server that got /%s is ejected, named and replaced', async (path, fault, cause, more) => {
-  await using tier = await Tier.open()
-  const lb = startBalancer(tier)
-  const hosts = [2, 3].map(host => startHost(tier, host, more))
-  const [url = ''] = await untilServing(lb, 2)
-  await using _ = loadOn(tier, { ratePerSecond: 20, timeoutMs: 2_000 })
-  void get(url + path).catch(() => undefined)
-  await until(async () => (await detectionsOf(lb)).includes(`${fault}: it gets no new requests`))
-  expect(JSON.stringify(await apiRequest(lb.socket, 'GET /v1/why'))).toContain('"code":"outlier"')
-  await untilReplaced(lb, url, 2)
-  const services = (await Promise.all(hosts.map(host => host.status()))).flatMap(
-    ({ services }) => services,
-  )
-  expect(services.map(({ why }) => why?.['cause']?.code)).toContain(cause)
-})
+])(
+  'a server that misbehaves after a request for /%s is ejected, reported and replaced',
+  async (path, fault, cause, more) => {
+    await using tier = await Tier.open()
+    const lb = startBalancer(tier)
+    const hosts = [2, 3].map(host => startHost(tier, host, more))
+    const [url = ''] = await untilServing(lb, 2)
+    await using _ = loadOn(tier, { ratePerSecond: 20, timeoutMs: 2_000 })
+    void get(url + path).catch(() => undefined)
+    await until(async () => (await detectionsOf(lb)).includes(`${fault}: it gets no new requests`))
+    expect(JSON.stringify(await apiRequest(lb.socket, 'GET /v1/why'))).toContain('"code":"outlier"')
+    await untilReplaced(lb, url, 2)
+    const services = (await Promise.all(hosts.map(host => host.status()))).flatMap(
+      ({ services }) => services,
+    )
+    expect(services.map(({ why }) => why?.['cause']?.code)).toContain(cause)
+  },
+)
 
-test.concurrent('servers whose HTTP checks wait behind a surge stay in traffic', {
+test.concurrent('servers stay in rotation while their HTTP health checks are queued behind a traffic surge', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -99,7 +102,7 @@ test.concurrent('servers whose HTTP checks wait behind a surge stay in traffic',
   expect(JSON.stringify(checks)).not.toContain('"after":"down"')
 })
 
-test.concurrent('with `concurrency`, requests wait in the balancer, and streams take no slot', async () => {
+test.concurrent("with `concurrency`, requests queue in the load balancer, and streams don't count toward the limit", async () => {
   await using tier = await Tier.open()
   const lb = startBalancer(tier)
   startHost(tier, 2, { scale: { min: 1, max: 1, concurrency: 1 } })

@@ -40,7 +40,7 @@ async function endGracefully(tier: Tier, agent: TierAgent): Promise<void> {
   expect(await agent.process.exited).toBe(0)
 }
 
-test('a setting that the template ignores is named by plan, the log and doctor until the template uses it', async () => {
+test('plan, doctor and the log warn about a setting that the template ignores, until the template uses it', async () => {
   await using tier = await Tier.open()
   const template = templateOf(tier, 'maxconn 100', 'check')
   const lb = balancerWith(tier, template, { sticky: 'cookie', min_servers: 2 })
@@ -70,7 +70,7 @@ test('a setting that the template ignores is named by plan, the log and doctor u
   )
 })
 
-test('HAProxy stays in the foreground and ends with its agent, although the template says daemon', async () => {
+test('HAProxy stays in the foreground and exits with its agent, even if the template says `daemon`', async () => {
   await using tier = await Tier.open()
   const template = templateOf(tier, 'daemon', 'check')
   let lb = balancerWith(tier, template)
@@ -105,7 +105,7 @@ test('HAProxy stays in the foreground and ends with its agent, although the temp
   await expect(ask(tier.site)).rejects.toThrow('ECONNREFUSED')
 })
 
-test('a server without a check is out soon after its host dies, and stays while only its agent is dead', {
+test('a server without a health check leaves rotation soon after its host dies, but stays if only its agent died', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -138,7 +138,7 @@ test('a server without a check is out soon after its host dies, and stays while 
   )
 })
 
-test('a server that only the template lists is a fault while it is down, and muster why knows its name', async () => {
+test('a server that is hard-coded in the template raises a warning while it is down, and muster why can explain it', async () => {
   await using tier = await Tier.open()
   const lines = `  server old ${tier.ip(2)}:3000 check\n  server gone ${tier.ip(3)}:3000 check inter 200\n`
   tier.web('old', 2)
@@ -150,7 +150,7 @@ test('a server that only the template lists is a fault while it is down, and mus
   await expect(tier.ask(lb, 'why', 'gone')).rejects.toThrow("is failing HAProxy's health check")
 })
 
-test('a pool whose only server the template has disabled is no fault, and drain says where that server is', async () => {
+test('a pool whose only server is disabled in the template raises no alert, and drain says that the server is hard-coded', async () => {
   await using tier = await Tier.open()
   const lb = balancerWith(
     tier,

@@ -27,7 +27,7 @@ async function statusOf(url: string, headers: Record<string, string> = {}): Prom
   return response.status
 }
 
-test('maintenance holds on all balancers, also after a restart, and is no outage', {
+test("maintenance mode applies to all load balancers, survives a restart, and doesn't count as an outage", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -93,7 +93,7 @@ test('maintenance holds on all balancers, also after a restart, and is no outage
   })
 })
 
-test('a deploy passes a password and maintenance, and only the balancer has the password', {
+test('a deploy succeeds despite basic_auth and maintenance mode, and only the load balancer stores the password', {
   tags: 'slow',
 }, async () => {
   await using fleet = await DeployTier.open([1, 2])
@@ -138,7 +138,9 @@ test('a deploy passes a password and maintenance, and only the balancer has the 
   expect(filesOn(1)).toMatch(/^(.*\/releases\/\w+\.json\n)+$/)
 })
 
-test('a rollback opens a closed site only with --force', { tags: 'slow' }, async () => {
+test("a rollback that would remove a site's ip_allow_list requires --force", {
+  tags: 'slow',
+}, async () => {
   await using fleet = await DeployTier.open([1])
   const web = { command: 'node app.js', domains: '*', env: fleet.env }
   for (const [version, more] of Object.entries({ v1: {}, v2: { ip_allow_list: ['203.0.113.1'] } })) {

@@ -50,7 +50,7 @@ test('when the only server is killed and restarts 1.5 s later, no request is los
   expect(latencies.maxMs).toBeGreaterThan(1_000)
 })
 
-test('requests wait beyond hold.time while a service with data is replaced, also over a handover', async () => {
+test('requests wait longer than hold.time while a service with data is replaced, even across a handover', async () => {
   await using tier = await Tier.open()
   const pools = { web: { check: { http: '/' }, hold: { time: '2s' } } }
   const balancer = tier.balancer({}, {}, {}, { pools })
@@ -90,7 +90,7 @@ test('requests wait beyond hold.time while a service with data is replaced, also
   await restart
 })
 
-test('when all servers of a site with 600 requests a second are frozen for 8 s, none is lost, and the agent needs less than 100 MB more memory', {
+test('when all servers freeze for 8 s at 600 requests per second, no request is lost and the agent grows by less than 100 MB', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

@@ -42,7 +42,7 @@ async function watchPool(balancer: TierAgent, failed: number): Promise<string[]>
   return [...pools]
 }
 
-test.concurrent('a balancer cut off from its cluster for 12 s sends traffic to all servers that it still reaches, though their members have failed', {
+test.concurrent("a load balancer that can't gossip for 12 s keeps using every server it can reach, even though their members have failed", {
   tags: 'slow',
 }, async () => {
   // Only three hosts, because in a larger cluster with one load balancer, the suspicion timeout is
@@ -72,7 +72,7 @@ test.concurrent('a balancer cut off from its cluster for 12 s sends traffic to a
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0, failures: [] })
 })
 
-test.concurrent('a balancer without any network for 12 s uses the server on its own host, and all others soon after', {
+test.concurrent('a load balancer that loses its network for 12 s uses the server on its own host, and the others once the network is back', {
   tags: 'slow',
 }, async () => {
   const hosts = await Machines.open([1, 2, 3])
@@ -100,7 +100,7 @@ test.concurrent('a balancer without any network for 12 s uses the server on its 
   expect(verdict.unknown).toBeLessThanOrEqual(verdict.postsAtKills)
 })
 
-test.concurrent('a host whose cables are cut gets no traffic until they are healed, and no GET is lost', async () => {
+test.concurrent('a host whose network links are cut gets no traffic until they are restored, and no GET request is lost', async () => {
   const hosts = await Machines.open([1, 2, 3])
   await using tier = await Tier.open(hosts)
   const balancer = tier.balancer()

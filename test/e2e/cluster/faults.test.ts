@@ -22,7 +22,7 @@ const deps = { clock: systemClock, random: systemRandom }
 // With this profile, a member that vanishes is detected within a second or two.
 const LOCAL = { profile: 'local' }
 
-test("kill -9 of the balancer's agent loses no request, and the next agent adopts HAProxy without a reload", async () => {
+test("kill -9 of a load balancer's agent loses no request, and the next agent adopts HAProxy without a reload", async () => {
   await using tier = await Tier.open()
   const first = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   for (const host of [2, 3]) tier.backend(`web-${host}`, host)
@@ -40,7 +40,7 @@ test("kill -9 of the balancer's agent loses no request, and the next agent adopt
   expect(await load.stop()).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 })
 
-test('a balancer that restarts without state and without a join list has its whole pool before the next reconnect', async () => {
+test('a load balancer that restarts without its state or a join list regains its whole pool before the next reconnect', async () => {
   await using tier = await Tier.open()
   const names = ['web-2', 'web-3', 'web-4']
   // Rules out Serf's periodic reconnect as the way the members find the load balancer again.
@@ -67,7 +67,7 @@ test('a balancer that restarts without state and without a join list has its who
   expect(names).toContain(await ask(tier.site))
 })
 
-test('a server that has left returns to all balancers, also if it joins one that has forgotten it', {
+test('a server that left returns to all load balancers, even if it rejoins through one that has forgotten it', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -90,7 +90,7 @@ test('a server that has left returns to all balancers, also if it joins one that
   await eventually(pools, ready => ready.join() === 'web-2,web-2', undefined, beforePushPullMs)
 })
 
-test('servers that start before any balancer wait for one', async () => {
+test('servers that start before any load balancer enter rotation once one starts', async () => {
   await using tier = await Tier.open()
   const backends = [2, 3].map(host => tier.backend(`web-${host}`, host))
   for (const backend of backends)
@@ -108,7 +108,7 @@ const FRAGILE = `require('http').createServer((q, a) => {
   a.end()
 }).listen(process.env.PORT, process.env.SERVER_IP)`
 
-test('a GET that crashes the application is retried at most four times, and not at all if a line for the pool forbids it', async () => {
+test('a GET that crashes the application is retried at most four times, and never if an extra line for the pool forbids it', async () => {
   await using tier = await Tier.open()
   const once = 'http-request disable-l7-retry if { path /bad/once }'
   const balancer = tier.balancer({}, {}, { http: '/' }, { extra: { pools: { web: once } } })
@@ -134,7 +134,7 @@ test('a GET that crashes the application is retried at most four times, and not 
   )
 })
 
-test('the pool keeps its servers when all members fail at once while the servers live', {
+test('the pool keeps its servers when all members fail at once but the servers keep running', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -169,7 +169,7 @@ test('the pool keeps its servers when all members fail at once while the servers
   expect(await load.stop()).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 })
 
-test('a member whose name or tags would break a configuration only raises a counter and causes a warning', async () => {
+test("a member whose name or tags would break HAProxy's configuration is refused, counted and logged with a warning", async () => {
   await using tier = await Tier.open()
   tier.defaultKey = undefined
   const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
@@ -205,7 +205,7 @@ test('a member whose name or tags would break a configuration only raises a coun
   expect(await ask(tier.site)).toBe('web-2')
 })
 
-test('after a crash of HAProxy, its access log goes on at the end', async () => {
+test('after HAProxy crashes, new requests are appended to the existing access log', async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer()
   tier.backend('web-2', 2)

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { Tier, untilReady } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 
-test('commands accept the host name of a container, also after it was replaced', async () => {
+test("commands accept a container's host name, even after the container was replaced", async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer()
   const muster = (...args: string[]) => tier.ask(balancer, ...args)

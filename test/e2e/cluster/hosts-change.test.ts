@@ -11,7 +11,7 @@ import { Machines } from '../../harness/machines.ts'
 import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 
-test.concurrent('a balancer boots with a full disk, and serves also a server that is new', async () => {
+test.concurrent('a load balancer that boots with a full disk serves requests, and puts a new server in rotation', async () => {
   await using tier = await Tier.open()
   const state = join(tier.directory, 'lb/s')
   await tier.exec('sh', '-c', `mkdir -p ${state} && mount -t tmpfs -o size=4m tmpfs ${state}`)

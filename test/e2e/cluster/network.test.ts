@@ -18,7 +18,7 @@ async function reaches(hosts: Machines, port: number): Promise<boolean> {
   return (await hosts.network.exec(1, process.execPath, '-e', script)) === 'yes'
 }
 
-test('a host has one cable for port 7946 and one for all other traffic, and each is cut and healed alone', {
+test('a host has one link for port 7946 and one for all other traffic, and each can be cut and restored separately', {
   tags: 'slow',
 }, async () => {
   const hosts = await Machines.open([1, 2])
@@ -54,7 +54,7 @@ test('a host has one cable for port 7946 and one for all other traffic, and each
   await soon([true, true])
 })
 
-test('clients reach host 1 while its cables are cut, and no part of the network is left afterwards', async () => {
+test('clients reach host 1 while its links are cut, and the test network is removed afterwards', async () => {
   const hosts = await Machines.open([1])
   {
     await using tier = await Tier.open(hosts)

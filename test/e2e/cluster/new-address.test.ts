@@ -45,7 +45,7 @@ test('a server whose address changes while it runs gets requests again', async (
   expect(await web.process.exited).toBe(0)
 })
 
-test('a registry loses the old address of a server before it gets the new one', {
+test("a server's old address is removed from a registry before its new address is added", {
   tags: 'slow',
 }, async () => {
   const hosts = await open([1, 2])
@@ -62,7 +62,9 @@ test('a registry loses the old address of a server before it gets the new one', 
   expect(await untilListed(12)).not.toContain(`${hosts.ip(2)}:3000`)
 })
 
-test('a balancer that boots with another address finds its servers', { tags: 'slow' }, async () => {
+test('a load balancer that boots with a different address finds its servers', {
+  tags: 'slow',
+}, async () => {
   const hosts = await open([1, 2])
   await using tier = await Tier.open(hosts)
   const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK, { stats: false })
@@ -79,7 +81,7 @@ test('a balancer that boots with another address finds its servers', { tags: 'sl
   await untilServing(again, hosts.ip(2))
 })
 
-test('with a fixed address, doctor and the next start name the setting and the present address', {
+test('if a host loses the address in cluster.bind, doctor and the next start report the setting and the current address', {
   tags: 'slow',
 }, async () => {
   const hosts = await open([1])

@@ -9,7 +9,7 @@ import { eventually } from '../../harness/wait.ts'
 
 const NAMES = ['web-2', 'web-3', 'web-4']
 
-test('a balancer that left and restarts without a join list has its whole pool back, and loses no request', async () => {
+test('a load balancer that left and restarts without a join list regains its whole pool, and loses no request', async () => {
   await using tier = await Tier.open()
   const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } }
   const web = { check: LONG_TIMEOUT_CHECK, hold: { time: '30s' }, timeouts: { server: '60s' } }

@@ -3,7 +3,7 @@ import { IMAGE, TestEngine } from '../../harness/docker-engine.ts'
 import { dockerIn } from '../../../src/deploy/index.ts'
 import { offerFor } from '../../support/offer-for.ts'
 
-test('the first file has the port, the folder and the volume of the base image, and no command has run', async () => {
+test("the generated muster.yaml uses the base image's port, working directory and volume, without running a build command", async () => {
   await using engine = await TestEngine.start()
   engine.docker(`build -t base - <<END\nFROM ${IMAGE}\nEXPOSE 5000\nWORKDIR /srv\nVOLUME /state\nEND`)
   vi.stubEnv('DOCKER_HOST', `unix://${engine.socket}`)

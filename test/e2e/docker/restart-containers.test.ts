@@ -38,7 +38,7 @@ require('node:http').createServer(({ url }, response) => {
   response.end(blob ?? JSON.stringify(manifest))
 }).listen(5000, () => console.log('listening'))`
 
-test('a host without a replica pulls the new image, and later heals with it although the registry is gone', async () => {
+test('a host without a replica also pulls the new image, and can later use it for self-healing while the registry is down', async () => {
   await using tier = await ScaleTier.start({
     hosts: 2,
     scale: 1,

@@ -68,7 +68,7 @@ async function setAddresses(tier: AddressTier, machine: Machine, addresses: read
   await tier.signal(machine.name, 'HUP', machine.host)
 }
 
-test('a balancer does not take an address that another machine has, until that machine gives it up', async () => {
+test("a load balancer doesn't take a virtual IP that another machine is using until that machine releases it", async () => {
   await using tier = await AddressTier.lay({ balancers: 1 })
   await on(tier, 11, `ip address add ${tier.address}/24 dev data`)
   const balancer = tier.addBalancer()
@@ -80,7 +80,7 @@ test('a balancer does not take an address that another machine has, until that m
   expect(await ask(tier.site)).toBe('web-1')
 })
 
-test("the operator's own keepalived keeps its address, and Muster names both the address and the router id", async () => {
+test("the operator's own keepalived keeps its address, and Muster reports the conflicts over the address and the router ID", async () => {
   await using tier = await AddressTier.lay({ balancers: 1 })
   const file = join(tier.directory, 'own.conf')
   const instance = `interface data\nvirtual_router_id 50\nadvert_int 1\npriority 255\nvirtual_ipaddress {\n${tier.address}\n}`
@@ -95,7 +95,7 @@ test("the operator's own keepalived keeps its address, and Muster names both the
   expect(await tier.hasAddress(1)).toBe(true)
 })
 
-test('a balancer names a missing keepalived and an address outside its subnets, serves on, and needs no restart', async () => {
+test('a load balancer reports a missing keepalived and a virtual IP outside its subnets, keeps serving, and needs no restart', async () => {
   const settings = ({ address }: AddressTier) => ({ balancer: { address: [address, '192.0.2.7'] } })
   await using tier = await AddressTier.lay({ balancers: 1, settings })
   const install = await hide(tier, 1, 'keepalived')
@@ -109,7 +109,7 @@ test('a balancer names a missing keepalived and an address outside its subnets, 
   await tier.untilActive()
 })
 
-test('without nft, a move says that it would break connections, and SIGTERM moves the address anyway', async () => {
+test('without nft, a switchover is refused because it would break connections, but SIGTERM still moves the virtual IP', async () => {
   await using tier = await AddressTier.lay()
   await hide(tier, 2, 'nft')
   const first = tier.addBalancer()
@@ -123,7 +123,7 @@ test('without nft, a move says that it would break connections, and SIGTERM move
   expect(await tier.untilActive(tier.address, first)).toBe(second)
 })
 
-test('a new balancer behind a firewall for VRRP takes nothing, but a planned move to it breaks nothing', async () => {
+test("a new load balancer whose VRRP packets are blocked doesn't take the virtual IP, but a switchover to it works", async () => {
   await using tier = await AddressTier.lay()
   const first = tier.addBalancer()
   tier.addServer()
@@ -142,7 +142,7 @@ test('a new balancer behind a firewall for VRRP takes nothing, but a planned mov
   expect(await tier.untilActive()).toBe(first)
 })
 
-test('a member that calls itself a balancer, but lacks the balancer key, is no peer', async () => {
+test("a member that claims to be a load balancer but lacks the balancer key doesn't become a VRRP peer", async () => {
   const otherKey = { cluster: { balancer_key: Buffer.alloc(32, 7).toString('base64') } }
   await using tier = await AddressTier.lay({ settings: (_, name) => (name === 'lb-2' ? otherKey : {}) })
   const first = tier.addBalancer()
@@ -155,7 +155,7 @@ test('a member that calls itself a balancer, but lacks the balancer key, is no p
   expect(tier.moves.map(({ to }) => to)).toEqual(['lb-1'])
 })
 
-test('a frozen keepalived is replaced, and a dead HAProxy gives up the address even without an agent', async () => {
+test('a frozen keepalived is replaced, and a host whose HAProxy died releases the virtual IP even without an agent', async () => {
   await using tier = await AddressTier.start()
   const first = await tier.untilSteady()
   await tier.kill(first, 'keepalived', 'STOP')
@@ -171,7 +171,7 @@ test('a frozen keepalived is replaced, and a dead HAProxy gives up the address e
   await tier.untilActive(tier.address, active)
 })
 
-test('a backup that reaches only the visitors leaves them to the balancer that can serve', async () => {
+test('a standby that can reach only the clients leaves them to the load balancer that can reach the servers', async () => {
   await using tier = await AddressTier.start()
   const active = await tier.untilSteady()
   const cutOff = otherThan(tier, active)
@@ -189,7 +189,7 @@ test('a backup that reaches only the visitors leaves them to the balancer that c
   expect(await tier.untilSteady()).toBe(active)
 })
 
-test('a handover moves no address, even if the old agent still waits for a log server', async () => {
+test("a handover doesn't move the virtual IP, even if the old agent is still waiting for a log sink", async () => {
   const settings = (tier: AddressTier) => ({ log: { ship: { syslog: `relp://${tier.ip(99)}` } } })
   await using tier = await AddressTier.start({ settings })
   const active = await tier.untilSteady()
@@ -203,7 +203,7 @@ test('a handover moves no address, even if the old agent still waits for a log s
   expect(tier.moves).toHaveLength(movesBefore)
 })
 
-test('a connection survives new agents, a flushed firewall and SYN cookies, and a move to a third balancer waits for it', async () => {
+test('a connection survives agent restarts, a flushed firewall and SYN cookies, and a second switchover waits for it to close', async () => {
   await using tier = await AddressTier.start({ balancers: 3 })
   const first = await tier.untilSteady()
   const [second, third] = tier.balancers.filter(balancer => balancer !== first) as [Machine, Machine]
@@ -238,7 +238,7 @@ test('a connection survives new agents, a flushed firewall and SYN cookies, and 
     await until(async () => (await on(tier, host, 'nft list tables')) === '')
 })
 
-test('an operator spreads two addresses over two balancers, and one can be removed without a restart', async () => {
+test('an operator can spread two virtual IPs over two load balancers, and remove one without a restart', async () => {
   await using tier = await AddressTier.start({ families: [4, 4] })
   const [kept, removed] = tier.addresses as [string, string]
   await tier.untilSteady()
@@ -260,7 +260,7 @@ test('an operator spreads two addresses over two balancers, and one can be remov
   expect(await ask(tier.site)).toBe('web-1')
 })
 
-test('a stray packet does not go round for ever while the address moves back, and one port of a client serves two connections', async () => {
+test("a stray packet doesn't loop forever while the virtual IP moves back, and two connections can share a client port", async () => {
   const frontends = { a: { bind: ':8080', pool: 'web' }, b: { bind: ':8081', pool: 'web' } }
   await using tier = await AddressTier.start({ settings: () => ({ balancer: { frontends } }) })
   const first = await tier.untilSteady()
@@ -304,7 +304,7 @@ test('a stray packet does not go round for ever while the address moves back, an
   expect(await eventually(count, packets => packets > 0)).toBeLessThan(1_000)
 })
 
-test('a host that is no balancer any more keeps neither keepalived nor the address', async () => {
+test('a host that is no longer a load balancer stops keepalived and releases the virtual IP', async () => {
   await using tier = await AddressTier.start({ balancers: 1 })
   const host = await tier.untilSteady()
   await tier.kill(host, 'agent')
@@ -317,7 +317,7 @@ test('a host that is no balancer any more keeps neither keepalived nor the addre
   expect(tier.pidsOf(host, 'keepalived')).toEqual([])
 })
 
-test('a backup whose interface is made again can still take over, and removes an address that was added by hand', async () => {
+test('a standby whose interface is recreated can still take over, and removes a virtual IP that was added manually', async () => {
   await using tier = await AddressTier.lay()
   const active = tier.addBalancer()
   tier.addServer()
@@ -334,7 +334,7 @@ test('a backup whose interface is made again can still take over, and removes an
   await until(async () => (await on(tier, 2, 'ip address show dev lan')).includes(` ${tier.address}/`))
 })
 
-test('an active balancer that loses its own address gives the shared one up, and never gossips from it', async () => {
+test('an active load balancer that loses its own address releases the virtual IP, and never uses it for gossip', async () => {
   await using tier = await AddressTier.start({ balancers: 1 })
   const active = await tier.untilSteady()
   await on(tier, 1, `ip address del ${tier.ip(1)}/24 dev data`)
@@ -344,7 +344,7 @@ test('an active balancer that loses its own address gives the shared one up, and
   expect(active.agent.process.output).not.toContain('restarting the agent')
 })
 
-test('an IPv6 address has a backup that hears VRRP, and keeps its connections in a planned move', async () => {
+test('an IPv6 virtual IP has a standby that receives VRRP packets, and its connections survive a switchover', async () => {
   await using tier = await AddressTier.start({ families: [6] })
   const first = await tier.untilSteady()
   const second = otherThan(tier, first)

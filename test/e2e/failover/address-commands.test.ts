@@ -27,7 +27,7 @@ function untilPrinted(command: TestProcess, text: string) {
   return command.untilOutput(text)
 }
 
-test('move-address, drain and leave hand the address over, and wait for the connections of its active balancer', async () => {
+test("move-address, drain and leave move the virtual IP, and wait for the previously active load balancer's connections", async () => {
   await using tier = await AddressTier.start({ webapp: WEBAPP })
   const { address } = tier
   const web = tier.servers[0] as Machine

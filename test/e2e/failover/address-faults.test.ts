@@ -72,7 +72,7 @@ const FAULTS: readonly Fault[] = [
   killing('keepalived-parent', 1),
 ]
 
-test('each kind of fault causes no needless move, and leaves one active load balancer', () =>
+test('no kind of fault moves the virtual IP more often than necessary, and each leaves one active load balancer', () =>
   withThreeBalancers(async tier => {
     using meter = new GapMeter(tier.site, ASK_EVERY_MS)
     // Each move is attributed to the most recent fault, so that a late move back isn't missed.
@@ -102,7 +102,7 @@ test.for<[string, Step, Step]>([
   ['a loss of all VRRP packets', tier => tier.cutVrrp(), tier => tier.heal()],
   ['a network partition', tier => tier.cutBalancers(), tier => tier.heal()],
 ])(
-  'after %s, one load balancer is active again, and the status names those that were active together',
+  'after %s, only one load balancer is active again, and an alert lists those that were active at the same time',
   ([, begin, end]) =>
     withThreeBalancers(async tier => {
       using meter = new GapMeter(tier.site, ASK_EVERY_MS)

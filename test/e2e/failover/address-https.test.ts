@@ -63,7 +63,7 @@ async function untilNewCertificate(tier: AddressTier, ca: string): Promise<strin
   return serial
 }
 
-test('a balancer that does not hold the shared address orders a certificate for it', async () => {
+test('a standby load balancer renews the certificate for a domain that resolves to the virtual IP', async () => {
   await using scope = new Scope()
   const { tier, ca } = await startSite(scope, { lifetimeS: 30 })
   const serial = await untilNewCertificate(tier, ca)
@@ -131,7 +131,7 @@ function http2Client(host: string, ca: string): Client {
   return { connections: () => connections, post, [Symbol.dispose]: () => session?.destroy() }
 }
 
-test('clients that keep a connection with TLS or HTTP/2 leave the former active balancer, and lose no request', async () => {
+test('clients with persistent HTTPS or HTTP/2 connections move to the new active load balancer, and lose no request', async () => {
   await using scope = new Scope()
   const { tier, ca } = await startSite(scope)
   await untilNewCertificate(tier, ca)

@@ -19,7 +19,7 @@ async function isHeard(balancer: Machine, by: Machine): Promise<boolean> {
   return seen?.isSilent === false && seen.role !== 'fault' && seen.health === 'ready'
 }
 
-test('users who are bound by a cookie, their address, a header or a hash keep their server through each planned move', async () => {
+test('sessions that are sticky by cookie, client address, header or hash keep their server through every switchover', async () => {
   await using tier = await AddressTier.lay({
     balancers: 3,
     servers: 0,

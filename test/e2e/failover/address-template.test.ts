@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 import { AddressTier } from '../../harness/address-tier.ts'
 import { get } from '../../../src/sandbox/drivers/get.ts'
 
-test("a balancer holds the shared address also if its own template lacks Muster's socket", async () => {
+test("a load balancer holds the virtual IP even if its custom template lacks Muster's socket", async () => {
   await using tier = await AddressTier.start({
     balancers: 1,
     servers: 0,

@@ -82,7 +82,7 @@ async function openSite({ address = [] as string[], serversOn = [1, 2] } = {}) {
   }
 }
 
-test('the hook moves DNS after a power loss, but not while only the agent is gone', {
+test('the hook moves DNS after a power loss, but not while only the agent is down', {
   tags: 'system',
 }, async () => {
   await using site = await openSite()
@@ -109,7 +109,7 @@ test('the hook moves DNS after a power loss, but not while only the agent is gon
   await site.untilActive(second)
 })
 
-test('a cut between the balancers moves a floating address once, and a stop moves it before HAProxy ends', {
+test('a network partition moves a floating IP only once, and stopping the agent moves it before HAProxy exits', {
   tags: 'slow',
 }, async () => {
   await using site = await openSite({ address: ['203.0.113.50'] })
@@ -137,7 +137,7 @@ test('a cut between the balancers moves a floating address once, and a stop move
   expect(await interfacesOn(second)).toEqual([''])
 })
 
-test('a broken tunnel moves the visitors if the active balancer has no server of its own', {
+test('a broken tunnel causes a failover if the active load balancer has no server on its own host', {
   tags: 'slow',
 }, async () => {
   await using site = await openSite({ serversOn: [2] })
@@ -151,7 +151,7 @@ test('a broken tunnel moves the visitors if the active balancer has no server of
   await site.untilBackup(1)
 })
 
-test('a broken tunnel moves nobody if the active balancer has its own server', {
+test('a broken tunnel causes no failover if the active load balancer has a server on its own host', {
   tags: 'slow',
 }, async () => {
   await using site = await openSite()

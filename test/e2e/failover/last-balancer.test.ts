@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { linesOf, Tier } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 
-test('when the only balancer dies, one of the other hosts sends the alert, and later its end', {
+test('when the only load balancer dies, one of the other hosts sends the alert, and later its resolution', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

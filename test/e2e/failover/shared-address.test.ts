@@ -25,7 +25,7 @@ async function echoOf(socket: WebSocket, text: string): Promise<string> {
   ])
 }
 
-test('a WebSocket survives a planned move of the address, and the site survives a power loss of the new active balancer', async () => {
+test('a WebSocket survives a switchover, and the site survives a power loss of the new active load balancer', async () => {
   await using tier = await AddressTier.start({ settings: () => ({ balancer: { failover } }) })
   const first = await tier.untilSteady()
   const socket = new WebSocket(tier.site).on('error', () => {})
@@ -49,7 +49,7 @@ test('a WebSocket survives a planned move of the address, and the site survives 
   expect((await tier.activeBalancers()).map(active => active.name)).toEqual([first.name])
 })
 
-test('VRRP packets of a machine that is not a peer do not silence the active balancer', {
+test("VRRP packets from a machine that isn't a peer don't make the active load balancer lose the virtual IP", {
   tags: 'slow',
 }, async () => {
   await using tier = await AddressTier.start({ settings: () => ({ balancer: { failover } }) })

@@ -57,7 +57,7 @@ async function alertTextsOf(balancer: TierAgent): Promise<string> {
   return sentencesIn(await balancer.status()).join('\n')
 }
 
-test('a second balancer sends sticky users to the same servers, although it has them in other slots', async () => {
+test('a second load balancer sends sticky users to the same servers, even though those servers are in different slots', async () => {
   await using tier = await Tier.open()
   using site = await StickySite.start(tier.ip(9), POOLS)
   const first = startBalancer(tier, site, 1)
@@ -77,7 +77,7 @@ test('a second balancer sends sticky users to the same servers, although it has 
     expect((await balancer.status()).balancer?.haproxy.reloads).toBe(0)
 })
 
-test('the entries survive reloads, a killed HAProxy and a killed agent, with any template', {
+test('stick table entries survive reloads, a killed HAProxy and a killed agent, with any template', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -131,7 +131,7 @@ test('the entries survive reloads, a killed HAProxy and a killed agent, with any
   for (const balancer of balancers) expect(await alertTextsOf(balancer)).not.toContain('stick tables')
 })
 
-test('a balancer with another balancer key neither reads nor writes entries, and both say so', {
+test('a load balancer with a different balancer key neither receives nor sends entries, and both sides raise an alert', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -157,7 +157,7 @@ test('a balancer with another balancer key neither reads nor writes entries, and
   expect(await tier.ask(first, 'doctor').catch(String)).toContain('does not share its stick tables')
 })
 
-test('the users of a server that has gone are spread, also if another balancer has made their entries', {
+test('the users of a removed server are spread over the others, even if another load balancer created their entries', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

@@ -139,7 +139,7 @@ async function reloadsOf(agents: readonly TierAgent[]): Promise<unknown[]> {
   return await Promise.all(agents.map(async agent => (await agent.status()).balancer?.haproxy.reloads))
 }
 
-test("behind a provider's balancer with the PROXY protocol, two balancers get their certificate", {
+test("two load balancers get their certificate behind a hosting provider's load balancer that uses the PROXY protocol", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -168,7 +168,7 @@ test("behind a provider's balancer with the PROXY protocol, two balancers get th
   expect(await untilServed(tier.ip(1), ca)).toBe(serial)
 })
 
-test('two balancers that start together order once, and a third one has the certificate from its first handshake', async () => {
+test('two load balancers that start together order one certificate, and a third serves it from its first handshake', async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   await authority.point(NAME, [1, 2])
@@ -234,7 +234,7 @@ test('muster apply replaces a certificate if acme.directory has changed', {
   expect(await served(tier.ip(1), root)).not.toBe(old)
 })
 
-test('a balancer starts although its certificate is a directory and its account is empty, and names both', async () => {
+test('a load balancer starts even if its certificate file is a directory and its account file is empty, and sets both aside', async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   const directory = join(tier.directory, 'lb-1', 's', 'certificates')
@@ -249,7 +249,7 @@ test('a balancer starts although its certificate is a directory and its account 
   expect(balancer.process.output).toContain('found no saved certificate')
 })
 
-test('a balancer whose clock is a year ahead is named, and no certificate is called expired', {
+test('a load balancer whose clock is a year ahead is reported, and no certificate is reported as expired', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -271,7 +271,7 @@ test('a balancer whose clock is a year ahead is named, and no certificate is cal
   expect(authority.orders).toBe(1)
 })
 
-test('a balancer tells that the last certificate of a frozen one has expired', {
+test('a load balancer reports that a frozen load balancer may still be serving an expired certificate', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -289,7 +289,9 @@ test('a balancer tells that the last certificate of a frozen one has expired', {
   )
 })
 
-test('a firewall between the authority and port 80 is named first', { tags: 'slow' }, async () => {
+test('muster why reports a firewall that blocks the certificate authority from port 80', {
+  tags: 'slow',
+}, async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   await authority.point(NAME, [1])
@@ -310,7 +312,7 @@ test('a firewall between the authority and port 80 is named first', { tags: 'slo
   )
 })
 
-describe('with one balancer', () => {
+describe('with one load balancer', () => {
   const scope = new Scope()
   let tier: Tier
   let balancer: TierAgent
@@ -321,7 +323,7 @@ describe('with one balancer', () => {
   })
   afterAll(() => scope[Symbol.asyncDispose]())
 
-  test('port 80 redirects all requests except the challenges for its own names', async () => {
+  test("port 80 redirects all requests except ACME challenges for the load balancer's own domains", async () => {
     const askPort80 = async (host: string, path: string) =>
       await tier.exec(
         'curl',
@@ -338,7 +340,7 @@ describe('with one balancer', () => {
     expect(await askPort80('certbot.example.test', '/.well-known/acme-challenge/a_1')).toBe('308')
   })
 
-  test('only an agent with the balancer key gets a private key, and the history names its address', async () => {
+  test("only an agent with the balancer key can fetch a private key, and the history records that agent's address", async () => {
     const directory = join(balancer.directory, 's/certificates')
     expect(statSync(join(directory, `${NAME}.pem`)).mode & 0o777).toBe(0o600)
     const askWith = (key: Buffer) =>
@@ -419,7 +421,7 @@ test('each certificate is renewed in time, without a reload and without a failed
   })
 })
 
-test('a certificate comes into force although the disk is full, and another file of HAProxy is broken', {
+test('a new certificate is served even if the disk is full and another certificate file is broken', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -456,39 +458,42 @@ test('a certificate comes into force although the disk is full, and another file
  */
 const STEPS = ['/order-plz', '/certZ']
 
-describe('if the ordering balancer is killed', { tags: 'slow' }, () => {
-  test.for(STEPS)('after %s, another one gets the certificate', async step => {
-    await using tier = await Tier.open()
-    await using authority = await TestAuthority.start(tier)
-    await authority.point(NAME, [1, 2])
-    const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
-    let survivor = 0
-    authority.beforeResponse = async path => {
-      if (!path.startsWith(step)) return
-      authority.beforeResponse = undefined
-      const isOrdering = (agent: TierAgent) => agent.process.output.includes('ordering a certificate')
-      const index = await eventually(
-        () => balancers.findIndex(isOrdering),
-        found => found >= 0,
+describe('if the load balancer that orders a certificate is killed', { tags: 'slow' }, () => {
+  test.for(STEPS)(
+    'after its request for %s, another load balancer gets the certificate',
+    async step => {
+      await using tier = await Tier.open()
+      await using authority = await TestAuthority.start(tier)
+      await authority.point(NAME, [1, 2])
+      const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
+      let survivor = 0
+      authority.beforeResponse = async path => {
+        if (!path.startsWith(step)) return
+        authority.beforeResponse = undefined
+        const isOrdering = (agent: TierAgent) => agent.process.output.includes('ordering a certificate')
+        const index = await eventually(
+          () => balancers.findIndex(isOrdering),
+          found => found >= 0,
+        )
+        const victim = balancers[index] as TierAgent
+        const { pid, balancer } = await victim.status()
+        // Point the domain at the survivor, as if a virtual IP had moved.
+        await authority.point(NAME, [2 - index])
+        for (const target of [pid, balancer?.haproxy.pid ?? 0]) await tier.signal(target, 'KILL')
+        survivor = 2 - index
+      }
+      await eventually(
+        () => survivor,
+        host => host > 0,
       )
-      const victim = balancers[index] as TierAgent
-      const { pid, balancer } = await victim.status()
-      // Point the domain at the survivor, as if a virtual IP had moved.
-      await authority.point(NAME, [2 - index])
-      for (const target of [pid, balancer?.haproxy.pid ?? 0]) await tier.signal(target, 'KILL')
-      survivor = 2 - index
-    }
-    await eventually(
-      () => survivor,
-      host => host > 0,
-    )
-    await untilServed(tier.ip(survivor), await authority.root())
-    expect(authority.orders).toBeLessThanOrEqual(2)
-    console.log(step, { orders: authority.orders })
-  })
+      await untilServed(tier.ip(survivor), await authority.root())
+      expect(authority.orders).toBeLessThanOrEqual(2)
+      console.log(step, { orders: authority.orders })
+    },
+  )
 })
 
-test('a name that points elsewhere is explained and not ordered at once, and the own certificate stays in use', {
+test("if a domain resolves elsewhere, Muster explains it, delays the order, and keeps serving the user's certificate", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -528,7 +533,7 @@ test('a name that points elsewhere is explained and not ordered at once, and the
   await served(tier.ip(1), await authority.root())
 })
 
-test("O40: clients get Muster's certificate while the user's own has expired, also after a reload and a new agent", async () => {
+test("O40: clients get Muster's certificate while the user's certificate is expired, even after a reload or a handover", async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   await authority.point(NAME, [1])
@@ -580,7 +585,7 @@ test("O40: clients get the user's wildcard certificate once Muster's certificate
   await untilServed(tier.ip(1), readFileSync(own, 'utf8'))
 })
 
-test("the authority's limit is respected by the other balancer, by muster apply, and after a crash", {
+test("the certificate authority's rate limit is respected by the other load balancer, by muster apply, and after a crash", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -611,7 +616,7 @@ test("the authority's limit is respected by the other balancer, by muster apply,
   expect(refusals).toBe(1)
 })
 
-test('a wildcard is checked in DNS by a hook, and works with a template of the user', {
+test('a wildcard certificate is validated through a DNS hook, and works with a custom template', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -640,7 +645,7 @@ test('a wildcard is checked in DNS by a hook, and works with a template of the u
   expect(authority.orders).toBe(1)
 })
 
-test('without a balancer key, a balancer gets its own certificate, and says why it cannot share it', async () => {
+test("without a balancer key, a load balancer gets its own certificate, and explains why it can't share it", async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   await authority.point(NAME, [1])
@@ -655,7 +660,7 @@ test('without a balancer key, a balancer gets its own certificate, and says why 
   expect((await untilProblem(second, 'acme-wrong-response')).until).toBeUndefined()
 })
 
-test('a balancer that cannot ask another one says so, and gets its own certificate', {
+test("a load balancer that can't copy certificates from another one reports it, and orders its own certificate", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

@@ -77,7 +77,9 @@ function untilValid(agent: TierAgent, count: number, withinMs?: number) {
 
 const reloadsOf = async (agent: TierAgent) => (await agent.status()).balancer?.haproxy.reloads
 
-test('names come and go with their certificates, without a reload', { tags: 'slow' }, async () => {
+test('domains and their certificates are added and removed without a reload', {
+  tags: 'slow',
+}, async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   for (const name of ['a.test', 'b.test']) await authority.point(name, [1])
@@ -134,7 +136,7 @@ async function saveCertificates(
   return root.toString('pem')
 }
 
-test('a running balancer copies 500 certificates without a reload, and serves them after one', {
+test('a running load balancer copies 500 certificates without a reload, and still serves them after a reload', {
   tags: 'slow',
   timeout: 900_000,
 }, async () => {
@@ -160,7 +162,7 @@ test('a running balancer copies 500 certificates without a reload, and serves th
   expect(await tier.ask(first, 'status').catch(String)).toContain('500 of 500 certificates are valid')
 })
 
-test("the 51st name below a domain waits for Let's Encrypt's limit and says so, also after a crash", {
+test("the 51st subdomain of a domain is postponed because of Let's Encrypt's rate limit, even after a crash", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -182,7 +184,7 @@ test("the 51st name below a domain waits for Let's Encrypt's limit and says so, 
   expect(authority.orders).toBe(51)
 })
 
-test('a pause that the authority demands for the account holds for all new names', {
+test('a rate limit that the certificate authority imposes on the account postpones the orders for all new domains', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -203,7 +205,9 @@ test('a pause that the authority demands for the account holds for all new names
   expect(refusals).toBe(1)
 })
 
-test('an order that hangs for a wrong name gives way to a good name', { tags: 'slow' }, async () => {
+test('a hanging order for a misconfigured domain is abandoned so that a working domain gets its certificate', {
+  tags: 'slow',
+}, async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   await authority.point('good.test', [1])
@@ -223,7 +227,7 @@ test('an order that hangs for a wrong name gives way to a good name', { tags: 's
   expect(balancer.process.output).not.toContain('no response within')
 })
 
-test('a deploy with replicas, assets and an error page reloads nothing, and neither does a new domain', {
+test("a deploy with replicas, assets and an error page doesn't reload HAProxy, and neither does adding a domain", {
   tags: 'slow',
 }, async () => {
   await using fleet = await DeployTier.open([1, 2])

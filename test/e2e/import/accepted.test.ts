@@ -32,7 +32,7 @@ async function renderImported(file: SourceFile): Promise<string> {
  */
 const QUICK = 'global\n  httpclient.ssl.verify none\n'
 
-test('HAProxy accepts all imported files, with a member in each pool', async () => {
+test('HAProxy accepts every imported file, with one server in each pool', async () => {
   await using site = await openSite()
   const check = async (file: SourceFile) => {
     const { env, refusal } = expectationsOf(file.text)
@@ -65,7 +65,7 @@ test('no setting that an import writes is reported as unused', async () => {
   }
 })
 
-test('the table of server options has all that HAProxy knows, each with or without its value', () => {
+test('the table of server options lists every option that HAProxy knows, and whether it takes a value', () => {
   const { stdout } = spawnSync(programPath('haproxy'), ['-dKcfg', '-q', '-c', '-f', '/dev/null'])
   const known = [...String(stdout).matchAll(/^\tserver <name> <addr> (\S+)( \+)?/gm)]
   const wrong = known.filter(
@@ -78,7 +78,7 @@ test('the table of server options has all that HAProxy knows, each with or witho
   ).toEqual([])
 })
 
-test('an import names all that HAProxy refuses at once, then names each pool', async () => {
+test('an import lists all the lines that HAProxy rejects at once, and lists the pools when they are fixed', async () => {
   await using tier = await Tier.open()
   const [path, directory] = [join(tier.directory, 'old.cfg'), join(tier.directory, 'new')]
   const importWith = (lines: string) => {
@@ -99,7 +99,7 @@ test('an import names all that HAProxy refuses at once, then names each pool', a
   expect(status).toBe(0)
 })
 
-test("a dry run prints no secret, and a supervisord.conf in a user's directory gets that user", async () => {
+test("a dry run prints no secrets, and services from a supervisord.conf in a user's directory run as that user", async () => {
   await using tier = await Tier.open()
   const app = join(tier.directory, 'app')
   mkdirSync(app)
@@ -111,7 +111,7 @@ test("a dry run prints no secret, and a supervisord.conf in a user's directory g
   expect(output).toMatch(/encrypt: "\*\*\*"[^]*user: nobody[^]*MAIL: "\*\*\*"/)
 })
 
-test("root's HAProxy does not load a user's haproxy.cfg before the operator accepts it", async () => {
+test("HAProxy doesn't load a user-writable haproxy.cfg as root until the operator accepts it", async () => {
   await using tier = await Tier.open()
   const [path, script] = [join(tier.directory, 'old.cfg'), join(tier.directory, 'a.lua')]
   const proof = join(tier.directory, 'ran')

@@ -18,7 +18,7 @@ const APP = `require('http').createServer((request, response) => {
   response.end()
 }).listen(process.env.PORT, process.env.HOST)`
 
-test('logs --all-hosts --grep finds a request and the lines of the application, also with -n and -f', async () => {
+test("logs --all-hosts --grep finds a request and the application's lines about it, including with -n and -f", async () => {
   await using tier = await Tier.open()
   const encrypt = Buffer.alloc(32, 7).toString('base64')
   const lb = tier.balancer({ encrypt })

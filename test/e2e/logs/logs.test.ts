@@ -36,7 +36,7 @@ function followLogs(tier: Tier, { socket }: TierAgent) {
   return { linesFrom, messages: () => messages }
 }
 
-test('logs -f --all-hosts shows each line of three hosts, and after an outage the rest, none missing and none twice', async () => {
+test('logs -f --all-hosts shows every line from three hosts exactly once, and catches up after an outage', async () => {
   const hosts = await Machines.open([1, 2, 3])
   await using tier = await Tier.open(hosts)
   const agents = [1, 2, 3].map(host => {

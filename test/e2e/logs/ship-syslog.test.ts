@@ -19,7 +19,7 @@ function missingIn(rsyslog: Rsyslog, last: number): number[] {
   return Array.from({ length: last }, (_, i) => i + 1).filter(number => !found.has(String(number)))
 }
 
-test('by RELP, rsyslog gets each line of a service, although rsyslog and the agent are stopped and killed', async () => {
+test('over RELP, rsyslog receives every line of a service, even if rsyslog and the agent are stopped or killed', async () => {
   await using rsyslog = await new Rsyslog().start()
   await using tier = await Tier.open()
   const services = { web: { command: [process.execPath, '-e', COUNTER] } }
@@ -81,7 +81,7 @@ function importImage(engine: TestEngine, name: string): void {
   execFileSync('sh', ['-ec', script, 'sh', process.execPath], { cwd: root, env })
 }
 
-test('a container that is stopped and removed has all its lines in rsyslog, its last ones too', {
+test('rsyslog receives every line of a container that is stopped and removed, including the last ones', {
   tags: 'slow',
 }, async () => {
   await using engine = await TestEngine.start()

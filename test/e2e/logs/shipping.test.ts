@@ -38,7 +38,7 @@ function textsIn(path: string, dataset: string): string[] {
 
 const untilUp = ({ process }: TierAgent) => process.untilOutput('the agent is up')
 
-test('apply adds and changes a sink, and no line is missing after a kill and a stop of the agent', async () => {
+test('apply adds and changes a log sink, and no line is lost when the agent is killed or stopped', async () => {
   await using tier = await Tier.open()
   const [first, second] = [join(tier.directory, 'first.json'), join(tier.directory, 'second.json')]
   let agent = tier.muster('n1', 1, { services })
@@ -75,7 +75,7 @@ test('apply adds and changes a sink, and no line is missing after a kill and a s
   expect(existsSync(join(agent.directory, 's/shipping/file.position'))).toBe(false)
 })
 
-test('an agent whose sink is down says at its stop how much is left, and the next agent sends it', async () => {
+test('an agent that stops while its log sink is down reports how much is unsent, and the next agent sends it', async () => {
   await using tier = await Tier.open()
   const file = join(tier.directory, 'all.json')
   const sinkAt = (path: string) => ({ MUSTER_LOG_SHIP_FILE: path })
@@ -91,7 +91,7 @@ test('an agent whose sink is down says at its stop how much is left, and the nex
   expect(textsIn(file, 'service')[0]).toBe('line 0')
 })
 
-test('balancer.access_log writes each request into a file, and apply changes the file', async () => {
+test('balancer.access_log writes each request to a file, and apply can switch to another file', async () => {
   await using tier = await Tier.open()
   const [first, second] = [join(tier.directory, 'first.log'), join(tier.directory, 'second.log')]
   const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK, { access_log: first })

@@ -13,7 +13,7 @@ import { send } from '../../harness/keys.ts'
 import { eventually } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 
-test('status, doctor and /metrics name a sink that refuses, without its token, and the status stays ok', {
+test("status, doctor and /metrics report a log sink that rejects logs, and the status doesn't reveal its token", {
   tags: 'slow',
 }, async () => {
   await using sink = createServer((request, response) => {

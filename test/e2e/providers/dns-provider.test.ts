@@ -68,7 +68,7 @@ registryConformance(
   { tags: ['slow'] },
 )
 
-test('SRV records give ports and weights, and a lower priority serves only when the others fail', {
+test('SRV records set ports and weights, and a lower-priority server only gets requests when the others fail', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -108,7 +108,7 @@ test('SRV records give ports and weights, and a lower priority serves only when 
   )
 })
 
-test('apply changes the name server, and says so if the new one does not answer', {
+test("apply changes the DNS server, and reports it if the new one doesn't respond", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -138,7 +138,9 @@ test('apply changes the name server, and says so if the new one does not answer'
   expect(await askMany(tier.site)).toEqual(['web-2'])
 })
 
-test('a pool that gets another list keeps no server of the old one', { tags: 'slow' }, async () => {
+test("a pool that is switched to another DNS name keeps none of the old name's servers", {
+  tags: 'slow',
+}, async () => {
   await using tier = await Tier.open()
   const address = (host: number) => `${tier.ip(host)}:${tier.ports.web}`
   for (const host of [2, 3, 4, 5]) tier.web(`web-${host}`, host)

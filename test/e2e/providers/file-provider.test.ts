@@ -61,7 +61,7 @@ async function killAgent(tier: Tier, balancer: TierAgent): Promise<void> {
   await balancer.process.exited
 }
 
-test.concurrent('servers come and go by a file, a broken file changes nothing, and no request is lost', async () => {
+test.concurrent('editing the file adds and removes servers, a broken file changes nothing, and no request is lost', async () => {
   await using tier = await Tier.open()
   for (const host of [2, 3, 4]) tier.web(`web-${host}`, host)
   const path = writeList(tier, 'servers.json', [2])
@@ -106,7 +106,7 @@ test.concurrent('servers come and go by a file, a broken file changes nothing, a
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 })
 
-test.concurrent('apply adds, changes and removes `from`, and members are in the pool only with the cluster', {
+test.concurrent('apply adds, changes and removes `from`, and a pool with `from` only includes members if `cluster` is true', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -147,7 +147,7 @@ test.concurrent('apply adds, changes and removes `from`, and members are in the 
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 })
 
-test.concurrent('while the list cannot be read, an untrusted peer at the address of a dead server gets no request', {
+test.concurrent("while the list can't be read, an unknown program at the address of a dead server gets no requests", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

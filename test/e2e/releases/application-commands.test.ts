@@ -22,7 +22,7 @@ function setUp(fleet: DeployTier, hosts: number[]) {
   }
 }
 
-test("the daily commands in an application's folder act on all its hosts", async () => {
+test("the everyday commands in an application's directory act on all of its hosts", async () => {
   await using fleet = await DeployTier.open([1, 2])
   const muster = setUp(fleet, [1, 2])
   const pids = () =>
@@ -51,7 +51,7 @@ test("the daily commands in an application's folder act on all its hosts", async
   expect((await get(link ?? '')).status).toBe(200)
 })
 
-test('the hint after a failed deploy of staging shows the log of staging', {
+test('after a failed deploy to staging, the suggested command shows the staging logs', {
   tags: 'slow',
 }, async () => {
   await using fleet = await DeployTier.open([1])

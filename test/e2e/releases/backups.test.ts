@@ -55,7 +55,7 @@ const rowsOn = (host: number) =>
 const write = (host: number, text: string) => on(host, `echo ${text} >data/uploads/page`)
 const pageOn = (host: number) => on(host, 'cat data/uploads/page')
 
-test('a restore asks, takes another copy if one is damaged, and can be undone after another one (V21)', {
+test('a restore asks for confirmation, uses another copy if one is damaged, and can be undone after a second restore (V21)', {
   tags: 'slow',
 }, async () => {
   write(2, 'saved')
@@ -84,7 +84,7 @@ test('a restore asks, takes another copy if one is damaged, and can be undone af
   await muster(0, 'backup')
 })
 
-test('one file comes back from a snapshot by an export, and an import replaces the volume (V22)', async () => {
+test('an export recovers a single file from a snapshot, and an import replaces the volume (V22)', async () => {
   const directory = folderWith({})
   write(2, 'deleted later')
   await muster(0, 'backup')
@@ -106,7 +106,7 @@ test('one file comes back from a snapshot by an export, and an import replaces t
   )
 })
 
-test('the data of a lost host comes back on the other one, and then moves home', async () => {
+test('the data of a lost host is restored on the other host, and a deploy moves it back when the host returns', async () => {
   write(2, 'saved')
   on(2, 'ln -s /etc data/uploads/link')
   const rows = await eventually(

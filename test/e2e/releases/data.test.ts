@@ -120,7 +120,7 @@ const rowsOf = (volume: string) =>
     .trim()
     .replaceAll('\n', ', ')
 
-test('the files that a process has written stop a deploy, are moved, and outlast a failure and a rollback', async () => {
+test('files that a process wrote stop a deploy, are moved into a volume, and survive a failed deploy and a rollback', async () => {
   const { deploy, muster, ask, kept, domains } = application('wiki')
   cpSync(folderWith({ 'server.js': NODE, 'conf/defaults.php': '' }), fleet.folderOf('wiki'), {
     recursive: true,
@@ -173,7 +173,9 @@ test('the files that a process has written stop a deploy, are moved, and outlast
   expect(sh(`ls -A ${fleet.tier.directory}/host-2/s/apps/wiki/data`)).toBe('')
 })
 
-test('data outside a volume raises an alert without any command (V19)', { tags: 'slow' }, async () => {
+test('data outside a volume raises an alert without the user running a command (V19)', {
+  tags: 'slow',
+}, async () => {
   const { deploy, ask, domains } = application('diary')
   cpSync(folderWith({ 'server.js': NODE }), fleet.folderOf('diary'), { recursive: true })
   fleet.commit('diary', 'v1')
@@ -185,7 +187,7 @@ test('data outside a volume raises an alert without any command (V19)', { tags: 
   )
 })
 
-test('a container keeps its files over a crash and a restart, and a deploy moves them into volumes', async () => {
+test('a container keeps its files across a crash and a restart, and a deploy moves them into volumes', async () => {
   const { deploy, muster, ask, kept, domains } = application('notes')
   const web = { image: 'notes:1', port: 80, ready: { tcp: true }, domains, ...onSecond() }
   await deploy({ web })
@@ -218,7 +220,7 @@ test('a container keeps its files over a crash and a restart, and a deploy moves
   expect(kept(2)).toContain('shell.php')
 })
 
-test("a container's database in a temporary folder stops a deploy, and is moved into a volume", {
+test("a container's database in a temporary directory stops a deploy, and is moved into a volume", {
   tags: 'slow',
 }, async () => {
   const { deploy, ask, domains } = application('tasks')
@@ -253,7 +255,7 @@ test('a renamed database waits for the old one, and a new image that fails leave
   expect(await deploy({ pg: { ...db, env: { POSTGRES_PASSWORD: 'next' } } }, 2)).toContain('\\password')
 })
 
-test('a database keeps a new image that has had clients, until a revert; one that starts empty is refused', {
+test('a database that had clients keeps its new image until it is reverted, and an image that starts empty is refused', {
   tags: 'slow',
 }, async () => {
   const { deploy, kept } = application('blog')
@@ -270,7 +272,7 @@ test('a database keeps a new image that has had clients, until a revert; one tha
   )
 })
 
-test('a power loss during the trial of an image loses nothing', {
+test('a power loss while a new database image is being tested loses no data', {
   tags: 'slow',
 }, async () => {
   const { deploy, ask, domains } = application('news')
@@ -313,7 +315,7 @@ test('an image that fails does not touch a volume that another service shares', 
   expect(rowsOf('chat_data')).toBe('start 1, end, start 1')
 })
 
-test('the data of a removed application outlasts a prune of Docker', async () => {
+test('the data of a removed application survives a Docker prune', async () => {
   const { deploy, muster, kept } = application('books')
   const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
   const services = { db, notes: { image: 'notes:1', port: 80, ready: { tcp: true }, ...onSecond() } }
@@ -362,7 +364,7 @@ test('nothing starts on a lost volume, even after a failed import, and its last 
   expect(ask('/x/one')).toBe('x')
 })
 
-test('staging shares no bind mount with production unasked, and never replaces it (V17)', {
+test("staging can't share a bind mount with production without confirmation, and never replaces its contents (V17)", {
   tags: 'slow',
 }, async () => {
   const production = application('prod')
@@ -386,7 +388,7 @@ test('staging shares no bind mount with production unasked, and never replaces i
   expect(readFileSync(`${path}/row`, 'utf8')).toBe('of production')
 })
 
-test('the consent for a lost volume does not let a later deploy leave the new data behind', {
+test("accepting the loss of a volume doesn't allow a later deploy to leave the new data behind", {
   tags: 'slow',
 }, async () => {
   const { deploy } = application('forum')
@@ -402,7 +404,7 @@ test('the consent for a lost volume does not let a later deploy leave the new da
   )
 })
 
-test('a volume that gets the right path also gets what its server has had only in memory; a backup pauses that server', async () => {
+test("correcting a volume's path keeps the data that its server held only in memory, and a backup pauses that server", async () => {
   const { deploy, muster } = application('queue')
   const db = { image: 'redis:1', port: 80, volumes: ['jobs:/var/lib/redis'], ...onSecond() }
   await deploy({ db })
@@ -414,7 +416,7 @@ test('a volume that gets the right path also gets what its server has had only i
   expect(events).toMatch(/^pause\n[^]*^unpause$/m)
 })
 
-test('a build reaches its new databases, and a failed one leaves nothing in the way', async () => {
+test("a build can reach the release's new databases, and a failed build leaves nothing that blocks the next deploy", async () => {
   const { deploy, muster, kept } = application('cms')
   const read = (name: string, path: string) =>
     `curl -fsS $${name}_SERVICE_HOST:$${name}_SERVICE_PORT/${path}`
@@ -443,7 +445,7 @@ test('a build reaches its new databases, and a failed one leaves nothing in the 
   expect(rowsOf('cms_data')).toBe('start 2, end, start 2')
 })
 
-test('a first deploy that fails does not bind the next one to its password (V31)', async () => {
+test('after a first deploy fails, the next deploy can use a different database password (V31)', async () => {
   const { deploy, kept } = application('tickets')
   const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
   // The database of the failed deploy is still shutting down when the next deploy begins.
@@ -456,7 +458,7 @@ test('a first deploy that fails does not bind the next one to its password (V31)
   ])
 })
 
-test('a database has its files of settings and its secrets, and no other commit restarts it', async () => {
+test("a database gets its configuration files and secrets, and an unrelated commit doesn't restart it", async () => {
   const { deploy, muster } = application('crm')
   const write = (path: string, text: string) => writeFileSync(`${fleet.folderOf('crm')}/${path}`, text)
   write('my.cnf', 'small ')
@@ -506,7 +508,7 @@ test('a database has its files of settings and its secrets, and no other commit 
   expect(await read()).toBe('large second-password')
 })
 
-test('a host that only serves a static site has only its folder', async () => {
+test("a host that only serves a static site only gets that site's directory", async () => {
   const { deploy, muster } = application('docs')
   onTestFinished(async () => void (await muster(0, 'deploy', '--remove')))
   cpSync(folderWith({ 'public/index.html': 'plain' }), fleet.folderOf('docs'), { recursive: true })
@@ -536,7 +538,7 @@ test('a host that only serves a static site has only its folder', async () => {
 
 // This test must come last, because a later application with such a volume would be mistaken for the
 // removed one.
-test('a volume outlasts a removal, and only the command for that deletes it', async () => {
+test('a volume survives the removal of its application, and only `muster volumes delete` deletes it', async () => {
   const { deploy, muster } = application('mail')
   const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
   await deploy({ db })

@@ -64,7 +64,7 @@ function visit({ tier }: DeployTier, method: string, path: string, from = ['192.
 }
 
 test(
-  'without any visitor, a release fails if its domain answers worse, unless errors are ignored',
+  'without any traffic, a release fails if its domain responds worse than before, unless --ignore-errors is set',
   SLOW,
   async () => {
     const { fleet, deploy, untilServing } = await openShop([1])
@@ -82,7 +82,7 @@ test(
 )
 
 test(
-  'a renamed service gets no visitor before it has answered well, and then visitors judge it',
+  'a renamed service gets no traffic until it passes a test request, and is then judged by requests from clients',
   SLOW,
   async () => {
     const { fleet, deploy, untilServing } = await openShop([1, 2])
@@ -108,7 +108,7 @@ test(
 )
 
 test(
-  'on a single host, the errors of one address fail no release, but those of several do',
+  "on a single host, errors for one client address don't fail a release, but errors for several addresses do",
   SLOW,
   async () => {
     const { fleet, deploy, untilServing } = await openShop([1])
@@ -130,7 +130,7 @@ test(
 )
 
 test(
-  'a version that answers 500 to its readiness check gets no advice to wait longer',
+  'a release that responds to its readiness check with 500 fails without advice to raise the timeout',
   SLOW,
   async () => {
     const { fleet, deploy } = await openShop([1])

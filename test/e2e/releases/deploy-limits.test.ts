@@ -19,7 +19,7 @@ function webOf(fleet: DeployTier, domains: string) {
   return { web: { command: 'node app.js', domains, ready: { http: '/up' }, env: fleet.env } }
 }
 
-test('only root of the balancer gets a certificate, and a renewed one is a deploy', {
+test("only root on the load balancer can read an application's certificate, and a deploy installs a renewed one", {
   tags: 'slow',
 }, async () => {
   await using fleet = await DeployTier.open([1, 2])
@@ -52,7 +52,7 @@ test('only root of the balancer gets a certificate, and a renewed one is a deplo
   expect(read.output).not.toContain('PRIVATE KEY')
 })
 
-test('a route on the name of another application is refused before anything switches', {
+test("a route on another application's domain is refused before anything is switched", {
   tags: 'slow',
 }, async () => {
   await using fleet = await DeployTier.open([1])

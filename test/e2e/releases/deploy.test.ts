@@ -18,7 +18,7 @@ import {
   workerOn,
 } from '../../support/deployed-shop.ts'
 
-test('errors, a repeat, a new host, a way back and a removal end as the user expects', {
+test('a repeated deploy, a failing release, a rollback, a new host and a removal all behave as the user expects', {
   tags: 'slow',
 }, async () => {
   await using fleet = await openShop([1, 2, 3], [1, 2], { scale: 3 })
@@ -61,7 +61,7 @@ test('errors, a repeat, a new host, a way back and a removal end as the user exp
   expect(workerOn(fleet, 2)).toBe('v3')
 })
 
-test('a host that has missed a deploy serves and works no more, until the next deploy reaches it', {
+test('a host that missed a deploy gets no requests and runs no workers until the next deploy reaches it', {
   tags: 'slow',
 }, async () => {
   await using fleet = await openShop([1, 2])
@@ -99,7 +99,7 @@ test('a host that has missed a deploy serves and works no more, until the next d
   expect(fleet.migrations()).toEqual(['v1', 'v2'])
 })
 
-test('a deploy ends in one version if the laptop, the agent of its job, a cable or a host dies', {
+test("all hosts end up on the same release if the user's machine, the deploying agent, a network link or a host fails", {
   tags: 'slow',
 }, async () => {
   await using fleet = await openShop([1, 2, 3])
@@ -143,7 +143,7 @@ test('a deploy ends in one version if the laptop, the agent of its job, a cable 
   await untilAllRun(fleet, hosts, 'v7')
 })
 
-test('two deploys at once take turns, and two applications neither touch nor read each other', {
+test("two simultaneous deploys take turns, and two applications can't affect each other or read each other's files", {
   tags: 'slow',
 }, async () => {
   await using fleet = await openShop([1, 2])

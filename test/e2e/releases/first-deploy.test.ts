@@ -35,7 +35,7 @@ for (const file of ['index.html', name]) fs.writeFileSync('dist/' + file, name)`
 
 type Steps = [question: string, keys: string][]
 
-test('the proposed file serves a static site, and an API whose data stays on its host', async () => {
+test('the generated muster.yaml serves a static site, and an API whose data stays on its host', async () => {
   await using fleet = await DeployTier.open([1, 2])
   const { site } = fleet.tier
   const folder = fleet.folderOf('shop')
@@ -188,7 +188,7 @@ test.each([
   })
 })
 
-test('a .env.muster that is in git is refused, and gets no secret', () => {
+test('a .env.muster file that is tracked by git is refused', () => {
   const cwd = folderWith({ 'index.html': '', '.env.muster': 'KEY=published' })
   execFileSync('sh', ['-c', 'git init -q && git add .'], { cwd })
   const { status, stderr } = spawnSync(process.execPath, [MUSTER, 'deploy', '--dry-run'], { cwd })
@@ -198,7 +198,7 @@ test('a .env.muster that is in git is refused, and gets no secret', () => {
   ])
 })
 
-test('the proposal is based on the files that a deploy sends (P31)', () => {
+test('the generated muster.yaml is based on the files that a deploy sends (P31)', () => {
   const cwd = folderWith({
     'index.php': '',
     'composer.json': {},
@@ -216,7 +216,7 @@ test('the proposal is based on the files that a deploy sends (P31)', () => {
   expect(propose('--dirty').stdout).toContain('work.php')
 })
 
-test('files that two hosts have written are kept from one, and saved from the other', async () => {
+test("if two hosts wrote the same files, one host's files stay in use and the other's are saved in a snapshot", async () => {
   await using fleet = await DeployTier.open([1, 2])
   const [a, b] = [fleet.destination(1), fleet.destination(2)]
   const web = { command: 'mkdir -p store; echo a >store/notes.db; exec node server.js', domains: '*' }
@@ -276,7 +276,7 @@ async function answerIn(fleet: DeployTier, status: number, args: string[], steps
   return output
 }
 
-test('files in DATA_DIR fail the backup until their service has "data"', async () => {
+test('files in DATA_DIR make a backup fail until their service has the `data` setting', async () => {
   await using fleet = await DeployTier.open([1])
   const deploy = async (more: object) => {
     const web = {

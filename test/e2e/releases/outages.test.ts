@@ -186,7 +186,7 @@ test.for(Object.entries(ROWS).map(([name, row]) => [row.title, row.status, name]
   },
 )
 
-test('while DNS points to the old server, a deploy succeeds, and says that users do not arrive yet (O34)', () => {
+test("while DNS points to the old server, a deploy succeeds but warns that clients don't reach the hosts yet (O34)", () => {
   expect(deploys.get('moving')).toContain("don't reach these hosts yet")
   expect([...deploys.values()].filter(output => /reach(es)? these hosts/.test(output))).toHaveLength(1)
 })
@@ -195,13 +195,13 @@ test.for([
   ['loop', /ends in a redirect loop in the new release/],
   ['broken', /answers 500 in the new release/],
 ] as const)(
-  'a deploy whose first page ends in a %s page is rolled back (O36)',
+  'a release whose home page leads to a %s page is rolled back (O36)',
   async ([FIXED_MODE, words]) => {
     expect(await deploy('direct', { FIXED_MODE }, 1)).toMatch(words)
   },
 )
 
-test('doctor exits with 0 only once no site is down', async () => {
+test('doctor only exits with 0 when no site is down', async () => {
   expect((await muster('direct', 'doctor')).status).toBe(1)
   for (const [name, { status }] of Object.entries(ROWS))
     if (status !== 'ok') await muster(name, 'deploy', '--remove')

@@ -24,7 +24,7 @@ async function open(settings = {}) {
   return { fleet, muster, deploy, web, [Symbol.asyncDispose]: () => fleet[Symbol.asyncDispose]() }
 }
 
-test('the status visits each domain, wakes no service, and takes an allow list for no outage', {
+test("the status probes each domain without waking a service, and doesn't mistake an IP allow list for an outage", {
   tags: 'system',
 }, async () => {
   await using site = await open()
@@ -46,7 +46,7 @@ test('the status visits each domain, wakes no service, and takes an allow list f
   expect(await muster('blog', 'doctor', 1)).toMatch(/^critical: your machine requested/m)
 })
 
-test("the hook gets the address from any application's deploy, and move-address runs it", {
+test("the failover hook gets the public IP from any application's deploy, and move-address runs the hook", {
   tags: 'slow',
 }, async () => {
   await using site = await open({ cluster: { balancer_key: Buffer.alloc(32, 7).toString('base64') } })

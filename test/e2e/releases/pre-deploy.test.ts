@@ -29,7 +29,7 @@ function withMigration(tier: Tier, script: string, more: object = {}) {
   })
 }
 
-test.concurrent('a deploy runs the migration once before any start, and starts nothing if it fails', async () => {
+test.concurrent('a deploy runs the migration once before any service starts, and starts nothing if the migration fails', async () => {
   await using tier = await Tier.open()
   const [first, second] = [await start(tier, 1), await start(tier, 2)]
 
@@ -53,7 +53,9 @@ test.concurrent('a deploy runs the migration once before any start, and starts n
   expect(await tier.ask(first, 'logs', 'shop_jobs')).toContain('adding a column')
 })
 
-test.concurrent('Ctrl-C stops a migration, and a killed agent does not', { tags: 'slow' }, async () => {
+test.concurrent("Ctrl-C stops a migration, but killing the agent doesn't", {
+  tags: 'slow',
+}, async () => {
   await using tier = await Tier.open()
   const [first, second] = [await start(tier, 1), await start(tier, 2)]
   const endless = withMigration(tier, ENDLESS)

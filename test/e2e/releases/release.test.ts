@@ -63,7 +63,7 @@ function folderOn(fleet: DeployTier, host: number, path: string): string {
 }
 
 test(
-  'one host builds, all run its bytes, and a rollback reaches hosts that came later',
+  'one host builds a release, all hosts run identical files, and a rollback also reaches hosts that were added later',
   SLOW,
   async () => {
     await using fleet = await DeployTier.open([1, 2, 3])
@@ -121,7 +121,7 @@ echo hacked >version; echo x >~/.npmrc; echo x >"$TMPDIR/x"; echo rows >shop.sql
 setsid sh "$DATA_DIR/intruder.sh" >/dev/null 2>&1 </dev/null & sleep 1`
 
 test.for(['an overlay', 'a copy'])(
-  'what an application writes into %s lasts over a boot, but reaches no deploy and no rollback',
+  "files that an application writes to %s survive a reboot, but don't carry over into a deploy or a rollback",
   SLOW,
   async kind => {
     await using fleet = await DeployTier.open([1, 2])
@@ -178,7 +178,7 @@ test.for(['an overlay', 'a copy'])(
   },
 )
 
-test('a failed upload or build leaves nothing, and never takes the last free space', SLOW, async () => {
+test('a failed upload or build leaves no files behind, and never fills the disk', SLOW, async () => {
   await using fleet = await DeployTier.open([1])
   const host = (script: string) => fleet.machines.processes(1).exec('sh', '-c', script)
   await host(

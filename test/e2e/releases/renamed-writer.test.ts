@@ -5,7 +5,7 @@ import { DeployTier } from '../../harness/deploy-tier.ts'
 import { linesOf, loadOn } from '../../harness/tier.ts'
 import { deploy } from '../../support/deployed-shop.ts'
 
-test('a server with data is renamed under load, beside another server, and no write or request is lost', async () => {
+test('renaming a service with data under load, next to another service, loses no write and no request', async () => {
   await using fleet = await DeployTier.open([1, 2])
   const server = { command: 'node app.js', ready: { http: '/up' }, hosts: [fleet.destination(2)] }
   const writer = { ...server, data: true, domains: '*', env: { LEDGER: '${DATA_DIR}/rows' } }

@@ -65,27 +65,31 @@ async function untilServing(lb: TierAgent, hosts: readonly TierAgent[], count: n
   )
 }
 
-test('a deploy replaces all replicas, new ones first, also if a host has none', SLOW, async () => {
-  await using tier = await Tier.open()
-  const { lb, hosts, version } = await standUp(tier, 3, { scale: 2 })
-  await complete(hosts, version('v1'))
-  await untilServing(lb, hosts, 2)
-  await using load = loadOn(tier)
+test(
+  'a deploy replaces all replicas, starting new ones first, even if one host has no replica',
+  SLOW,
+  async () => {
+    await using tier = await Tier.open()
+    const { lb, hosts, version } = await standUp(tier, 3, { scale: 2 })
+    await complete(hosts, version('v1'))
+    await untilServing(lb, hosts, 2)
+    await using load = loadOn(tier)
 
-  let end: string | undefined
-  void runDeploy(hosts, version('v2')).then(report => (end = report.end))
-  await until(async () => {
-    expect.soft((await readyIn(lb)).length).toBeGreaterThanOrEqual(2)
-    return end !== undefined
-  })
-  expect(end).toBe('done')
-  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0 })
-  expect(await askMany(tier.site)).toEqual(['v2'])
-  await untilServing(lb, hosts, 2)
-})
+    let end: string | undefined
+    void runDeploy(hosts, version('v2')).then(report => (end = report.end))
+    await until(async () => {
+      expect.soft((await readyIn(lb)).length).toBeGreaterThanOrEqual(2)
+      return end !== undefined
+    })
+    expect(end).toBe('done')
+    expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0 })
+    expect(await askMany(tier.site)).toEqual(['v2'])
+    await untilServing(lb, hosts, 2)
+  },
+)
 
 test(
-  'a host that has missed a deploy serves its old version when no other host is left',
+  'a host that missed a deploy serves its old release when no other host is left',
   SLOW,
   async () => {
     await using tier = await Tier.open()
@@ -110,7 +114,7 @@ test(
 )
 
 test(
-  'a deploy wakes one replica of a service that sleeps, and fails if that crashes',
+  'a deploy wakes one replica of a service that is scaled to zero, and fails if that replica crashes',
   SLOW,
   async () => {
     await using tier = await Tier.open()
@@ -143,7 +147,7 @@ test(
   },
 )
 
-test('a deploy starts no worker that is scaled to 0 by hand, and says so', SLOW, async () => {
+test("a deploy doesn't start a worker that was manually scaled to 0, and says so", SLOW, async () => {
   await using tier = await Tier.open()
   const { hosts } = await standUp(tier, 1, {})
   const version = (seconds: number) => () => ({
@@ -158,7 +162,7 @@ test('a deploy starts no worker that is scaled to 0 by hand, and says so', SLOW,
   expect(await pidsOn(...hosts)).toEqual([])
 })
 
-test('each host keeps its server when a deploy adds scale, and when one removes it', SLOW, async () => {
+test('each host keeps a running server when a deploy adds or removes `scale`', SLOW, async () => {
   await using tier = await Tier.open()
   const { lb, hosts, version } = await standUp(tier, 3, {})
   const scaled = (host: TierAgent) => ({
@@ -180,7 +184,7 @@ test('each host keeps its server when a deploy adds scale, and when one removes 
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0 })
 })
 
-test('the number of replicas does not fall while a deploy runs', SLOW, async () => {
+test("a service isn't scaled down while a deploy is running", SLOW, async () => {
   await using tier = await Tier.open()
   const { lb, hosts, version } = await standUp(tier, 1, { scale: { min: 0, max: 1, down_after: '1s' } })
   await complete(hosts, version('v1'))

@@ -21,7 +21,7 @@ function servicesOf({ env }: DeployTier) {
   }
 }
 
-test('no visitor sees a release whose worker crashes at its start, and only one host runs that worker', {
+test('no client sees a release whose worker crashes on startup, and only one host runs that worker', {
   tags: 'slow',
 }, async () => {
   await using fleet = await DeployTier.open([1, 2])
@@ -53,7 +53,7 @@ test('no visitor sees a release whose worker crashes at its start, and only one 
 })
 
 test.runIf(canLimitCpu())(
-  'deploys and a rollback succeed without a false line, while the balancer has a tenth of a core',
+  'deploys and a rollback succeed without false warnings while the load balancer has only a tenth of a CPU core',
   { tags: 'slow' },
   async () => {
     using limits = new CpuLimits()

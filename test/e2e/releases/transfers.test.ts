@@ -48,7 +48,7 @@ test.for([
   ['runs beside the old one', false],
   ['has to wait for the old one', true],
 ] as const)(
-  'an upload outlasts stop.drain but an event stream does not, if the new instance %s',
+  'an upload may continue past stop.drain but an event stream is cut off, if the new instance %s',
   { tags: 'slow' },
   async ([, first]) => {
     await using fleet = await DeployTier.open([1])
@@ -75,7 +75,7 @@ test.for([
 )
 
 test.for([false, true])(
-  'a deploy says how many transfers it cuts off, and names the setting (stop.first: %s)',
+  'a deploy reports how many transfers it cuts off, and mentions stop.transfers (stop.first: %s)',
   { tags: 'slow' },
   async first => {
     await using fleet = await DeployTier.open([1])
@@ -90,7 +90,9 @@ test.for([false, true])(
   },
 )
 
-test('a rollback does not keep the only server running for a download', { tags: 'slow' }, async () => {
+test("a rollback doesn't wait for a download if that would keep the only server on the bad release", {
+  tags: 'slow',
+}, async () => {
   await using fleet = await DeployTier.open([1])
   await deployFirst(fleet, { drain: '4s', transfers: '1h', first: true })
   fleet.commit('shop', 'v2', APP)

@@ -8,7 +8,7 @@ import { LONG_TIMEOUT_CHECK } from '../../harness/tier.ts'
 import { actsOf, type Disruption, powerLossAndDrain } from './scenarios/acts.ts'
 import { runScenario } from './scenarios/run.ts'
 
-test('a host that loses power is replaced, and a drain never leaves too few replicas', async () => {
+test('the replicas of a host that loses power are replaced, and a drain never leaves too few replicas', async () => {
   const { acts, stats } = await runScenario({
     hosts: 3,
     replicas: 3,
@@ -26,7 +26,7 @@ test('a host that loses power is replaced, and a drain never leaves too few repl
   expect(stats).toMatchObject({ lost: 0, doubled: 0 })
 })
 
-test('a hung replica, an overload and a killed agent lose only the requests on that replica', {
+test('a hung replica, an overload and a killed agent lose only the requests that the hung replica was handling', {
   tags: 'slow',
 }, async () => {
   const { acts, stats } = await runScenario({
@@ -49,7 +49,7 @@ test.for<[string, { hosts: number; containers?: boolean; hostsBalance?: boolean 
   ['containers', { hosts: 2, containers: true }, ['power-loss', 'drain']],
   ['a load balancer on each host', { hosts: 2, hostsBalance: true }, ['power-loss', 'shutdown']],
 ])(
-  'with %s, each disruption ends with exactly the wanted replicas, and loses no request',
+  'with %s, each disruption leaves exactly the desired number of replicas, and loses no request',
   { tags: 'slow' },
   async ([, site, disruptions]) => {
     const replicas = site.hosts + 1

@@ -88,7 +88,7 @@ async function twoHosts(tier: Tier, web: object = { scale: 2 }, other = web) {
 }
 
 describe('with scale', { tags: 'slow' }, () => {
-  test('a drain, a shutdown and a leave of a host start the replacements first', async () => {
+  test("when a host is drained, shuts down or leaves, its replicas' replacements start first", async () => {
     await using tier = await Tier.open()
     const {
       balancer,
@@ -121,7 +121,7 @@ describe('with scale', { tags: 'slow' }, () => {
     expect(await fewestSince(tier, balancer, sinceMs)).toBe(2)
   })
 
-  test('commands on a balancer take the name that it has for a replica', async () => {
+  test("commands on a load balancer accept a replica's server name, such as HOST:PORT", async () => {
     await using tier = await Tier.open()
     const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
     const host = startHost(tier, 2, { scale: 2 })
@@ -143,7 +143,7 @@ describe('with scale', { tags: 'slow' }, () => {
     expect(pids).not.toContain(second?.pid)
   })
 
-  test('the next agent adopts the replicas, and a change to scale keeps the instance that runs', async () => {
+  test('the next agent adopts the replicas, and changing `scale` keeps the running instances', async () => {
     await using tier = await Tier.open()
     const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
     const host = startHost(tier, 2, {})
@@ -167,7 +167,7 @@ describe('with scale', { tags: 'slow' }, () => {
     expect((await replicasOn(next)).map(replica => replica.pid)).toEqual(expect.arrayContaining(pids))
   })
 
-  test('a host that loses the service hands its replicas over first', async () => {
+  test('when a service is removed from a host, its replicas are replaced on other hosts first', async () => {
     await using tier = await Tier.open()
     const { balancer, hosts } = await twoHosts(tier)
     await untilSpread(balancer, hosts, [1, 1])
@@ -178,7 +178,7 @@ describe('with scale', { tags: 'slow' }, () => {
     expect(await fewestSince(tier, balancer, sinceMs)).toBe(2)
   })
 
-  test('a service that gets another name serves under the old one until the new replicas do', async () => {
+  test('a renamed service keeps serving under its old name until the new replicas are in rotation', async () => {
     await using tier = await Tier.open()
     const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
     const host = startHost(tier, 2, { scale: 2 })
@@ -193,7 +193,7 @@ describe('with scale', { tags: 'slow' }, () => {
     expect(await fewestSince(tier, balancer, sinceMs)).toBe(2)
   })
 
-  test('a falling number cuts no long request, but a shutdown does not wait for it', async () => {
+  test("scaling down doesn't cut off a long request, but a shutdown doesn't wait for that request", async () => {
     await using tier = await Tier.open()
     const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
     const app = `require('http').createServer((q, s) => q.url === '/' ? s.end() : s.write('.')).listen(process.env.PORT, process.env.HOST)`
@@ -227,7 +227,7 @@ describe('with scale', { tags: 'slow' }, () => {
     )
   })
 
-  test('the number rises in an overload, although health checks wait behind the requests', async () => {
+  test('an overloaded service is scaled up, even though its health checks are queued behind the requests', async () => {
     await using tier = await Tier.open()
     const balancer = tier.balancer()
     // The application handles one request at a time, for 200 ms each. Health checks wait in the same
@@ -243,7 +243,7 @@ describe('with scale', { tags: 'slow' }, () => {
     load.rateFactor = 0.1
   })
 
-  test('a replica that hangs is replaced, although its agent answers', async () => {
+  test('a replica that hangs is replaced, even though its agent still responds', async () => {
     await using tier = await Tier.open()
     const balancer = tier.balancer({}, {}, { http: '/', timeout: '2s' })
     const web = { scale: 2, stop: { timeout: '1s' } }
@@ -260,7 +260,7 @@ describe('with scale', { tags: 'slow' }, () => {
     )
   })
 
-  test('workers without a pool are shared, and the drain of a host waits until its worker has ended', async () => {
+  test('workers without a pool are spread over the hosts, and draining a host waits until its worker has exited', async () => {
     await using tier = await Tier.open()
     const balancer = tier.balancer()
     const services = { jobs: { command: `trap 'sleep 4; exit' TERM; sleep 1000 & wait`, scale: 2 } }

@@ -9,7 +9,7 @@ import { loadOn, Tier, type TierAgent } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 import { wantedOn } from '../../support/wanted.ts'
 
-test('a balancer without traffic wants what the traffic of the other needs, and keeps that after a restart', async () => {
+test("a load balancer without traffic counts the other's traffic toward the desired replicas, and the number survives a restart", async () => {
   await using tier = await Tier.open()
   const first = startSite(tier)
   const frontends = { http: { bind: `${tier.ip(3)}:8080`, pool: 'web' } }
@@ -27,7 +27,7 @@ test('a balancer without traffic wants what the traffic of the other needs, and 
   await untilWanted(await restart(tier, first), 3)
 })
 
-test('a number from muster scale does not become the need of a balancer that starts', async () => {
+test("a load balancer that starts doesn't adopt a number set with muster scale as its calculated replica count", async () => {
   await using tier = await Tier.open()
   const first = startSite(tier)
   await untilWanted(first, 1)

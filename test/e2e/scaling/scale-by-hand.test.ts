@@ -25,7 +25,7 @@ const historyOf = async (agent: TierAgent, kind: 'scale' | 'alert') => {
   return 'records' in page ? page.records : []
 }
 
-test('muster scale sets the number for the whole cluster, and status, history and metrics show it', async () => {
+test('muster scale sets the number of replicas for the whole cluster, and status, history and metrics show it', async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const host = startHost(tier, 2, { scale: 1 })
@@ -49,7 +49,7 @@ test('muster scale sets the number for the whole cluster, and status, history an
   )
 })
 
-test('a host without a replica is well, and a lost host is named', {
+test('a host without a replica raises no alert, and the status reports a lost host', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -90,7 +90,7 @@ test('a host without a replica is well, and a lost host is named', {
   )
 })
 
-test('muster scale says what is missing if the hosts cannot start the number', {
+test("muster scale explains why if the hosts can't start the requested number of replicas", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -105,7 +105,9 @@ test('muster scale says what is missing if the hosts cannot start the number', {
   )
 })
 
-test('a pool that sleeps is well, and so is the request that wakes it', { tags: 'slow' }, async () => {
+test('a pool that is scaled to zero raises no alert, and neither does the request that wakes it', {
+  tags: 'slow',
+}, async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const host = startHost(tier, 2, { scale: { min: 0, max: 2, down_after: '5s' } })

@@ -114,7 +114,7 @@ async function change(tier: Tier, agent: TierAgent, from: string, to: string): P
   await tier.ask(agent, 'apply')
 }
 
-test('a command brings a pool to its minimum, and brings back servers that were killed', async () => {
+test('a scale command brings a pool up to its minimum, and replaces servers that were killed', async () => {
   await using site = await openSite(1)
   site.remember(1, 1)
   const lb = site.balancer(
@@ -136,7 +136,7 @@ test('a command brings a pool to its minimum, and brings back servers that were 
   expect(readFileSync(site.path('variables'), 'utf8')).not.toContain('kkkk')
 })
 
-test('a balancer keeps the servers that it finds, also after a restart; their way down loses no request', {
+test('a load balancer keeps the number of servers that it finds, even after a restart, and scaling down loses no request', {
   tags: 'slow',
 }, async () => {
   await using site = await openSite(3)
@@ -164,7 +164,7 @@ test('a balancer keeps the servers that it finds, also after a restart; their wa
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 })
 
-test('a forged number stays within max, a drained server is not missing, and a command that hangs is killed', {
+test('a forged replica count is capped at max, a drained server is not replaced, and a hanging command is killed', {
   tags: 'slow',
 }, async () => {
   await using site = await openSite(1)
@@ -191,7 +191,7 @@ test('a forged number stays within max, a drained server is not missing, and a c
   )
 })
 
-test('with min 0, the last server goes and a request brings it back; muster scale reaches the command, up to max', {
+test('with min: 0, the last server stops and a request restarts it, and muster scale runs the command, up to max', {
   tags: 'slow',
 }, async () => {
   await using site = await openSite(1)

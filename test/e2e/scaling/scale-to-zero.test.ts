@@ -14,7 +14,7 @@ import { wantedOn } from '../../support/wanted.ts'
 
 const LONG_TIMEOUTS = { check: LONG_TIMEOUT_CHECK, hold: { time: '50s' }, timeouts: { server: '60s' } }
 
-test('with min: 0 a request starts the first replica, which stops when nobody comes, and starts again', async () => {
+test('with min: 0, a request starts the first replica, which stops when idle and starts again on the next request', async () => {
   await using tier = await Tier.open()
   const { host } = await startSleeping(tier, LONG_TIMEOUTS)
   expect(await replicasOn(host)).toEqual([])
@@ -23,7 +23,7 @@ test('with min: 0 a request starts the first replica, which stops when nobody co
   expect((await fetch(tier.site, { method: 'POST', body: 'x' })).status).toBe(200)
 })
 
-test('a request for a sleeping pool is answered, although the agent of the balancer is just being replaced', {
+test("a request to a pool with no replicas succeeds while the load balancer's agent is being replaced", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -35,7 +35,9 @@ test('a request for a sleeping pool is answered, although the agent of the balan
   expect((await Promise.all(responses)).map(({ status }) => status)).toEqual([200, 200])
 })
 
-test('no request is lost that comes while the last replica stops', { tags: 'slow' }, async () => {
+test('requests that arrive while the last replica is stopping are not lost', {
+  tags: 'slow',
+}, async () => {
   await using tier = await Tier.open()
   const { balancer, host } = await startSleeping(tier, LONG_TIMEOUTS)
   const moments = [
@@ -51,7 +53,9 @@ test('no request is lost that comes while the last replica stops', { tags: 'slow
   }
 })
 
-test('an open WebSocket keeps the last replica, also across a reload', { tags: 'slow' }, async () => {
+test('an open WebSocket keeps the last replica running, even across a reload', {
+  tags: 'slow',
+}, async () => {
   await using tier = await Tier.open()
   const other = {
     ...LONG_TIMEOUTS,
@@ -83,13 +87,13 @@ test('an open WebSocket keeps the last replica, also across a reload', { tags: '
   await untilAsleep(host)
 })
 
-test('status warns if requests cannot wait for the first replica', { tags: 'slow' }, async () => {
+test('muster why warns if requests cannot wait for the first replica', { tags: 'slow' }, async () => {
   await using tier = await Tier.open()
   const { balancer } = await startSleeping(tier, { check: LONG_TIMEOUT_CHECK, hold: { time: '0s' } })
   expect(await tier.ask(balancer, 'why', 'web').catch(String)).toContain('its requests cannot wait')
 })
 
-test('the first requests wait while their replica starts, also beyond hold.time and timeouts.server', {
+test('the first requests wait for their replica to start, even for longer than hold.time and timeouts.server', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

@@ -57,7 +57,7 @@ async function dueTimesOn({ socket }: TierAgent): Promise<string[]> {
 }
 
 test.concurrent(
-  'two hosts run each time once, and the second takes over when the first dies in a run',
+  'two hosts execute each scheduled run only once, and one takes over when the other dies during a run',
   SLOW,
   async () => {
     await using tier = await Tier.open()
@@ -84,60 +84,68 @@ test.concurrent(
   },
 )
 
-test.concurrent('two hosts that come back together run a missed time once', SLOW, async () => {
-  await using tier = await Tier.open()
-  const hosts = [2, 3].map(host => startHost(tier, host, { schedule: '@hourly' }))
-  for (const host of hosts)
-    await eventually(
-      () => host.status(),
-      ({ members }) => members.alive === 2,
-    )
-  for (const { name } of hosts) await tier.signal(name, 'TERM')
-  await Promise.all(hosts.map(host => host.process.exited))
-  // Make it look as if the hosts have been down since before the current hour began.
-  for (const { directory } of hosts) {
-    const saved = [{ service: 'backup', times: '@hourly UTC', settledMs: Date.now() - 3_600_000 }]
-    writeFileSync(join(directory, 's/schedules.json'), JSON.stringify(saved))
-  }
-  const next = hosts.map(({ name }, index) => tier.startAgain(name, index + 2))
-  for (const host of next) await untilLastRun(host, 'done')
-  const times = (await Promise.all(next.map(dueTimesOn))).flat()
-  expect(times).toEqual([...new Set(times)])
-})
-
-test.concurrent('a failed run reaches notify, and a run by hand ends the alert', SLOW, async () => {
-  await using tier = await Tier.open()
-  const messages = join(tier.directory, 'messages')
-  const notify = `echo "$NOTIFY_DETAIL" >>${messages}`
-  const balancer = tier.balancer({}, { notify })
-  const host = startHost(tier, 2, { schedule: FAR_AWAY })
-  await eventually(
-    () => tier.ask(balancer, 'status'),
-    text => /^backup +\d.*none recorded$/m.test(text),
-  )
-  expect(await tier.ask(host, 'why', 'backup')).toContain('backup is a scheduled job')
-
-  setFile(tier, 'fail', true)
-  await expect(runByHand(tier, balancer)).rejects.toThrow(
-    /exit code 3[^]*begun\nError: the bucket is gone\n/,
-  )
-  await eventually(
-    () => linesOf(messages).join('\n'),
-    text => /exit status 3.*the bucket is gone/.test(text),
-  )
-
-  setFile(tier, 'fail', false)
-  expect(await runByHand(tier, host)).toMatch(/^begun\nfinished$/m)
-  await until(async () => (await alertOn(balancer)) === undefined)
-  expect(await tier.ask(balancer, 'status')).toMatch(/^backup .* done on web-2 .* ago, took /m)
-  expect(await tier.ask(host, 'history')).toMatch(
-    /failed: exit status 3.*run backup[^]*done.*run backup/,
-  )
-  expect(await tier.ask(host, 'logs', 'backup')).toMatch(/bucket is gone[^]*finished/)
-})
+test.concurrent(
+  'two hosts that restart together catch up on a missed run only once',
+  SLOW,
+  async () => {
+    await using tier = await Tier.open()
+    const hosts = [2, 3].map(host => startHost(tier, host, { schedule: '@hourly' }))
+    for (const host of hosts)
+      await eventually(
+        () => host.status(),
+        ({ members }) => members.alive === 2,
+      )
+    for (const { name } of hosts) await tier.signal(name, 'TERM')
+    await Promise.all(hosts.map(host => host.process.exited))
+    // Make it look as if the hosts have been down since before the current hour began.
+    for (const { directory } of hosts) {
+      const saved = [{ service: 'backup', times: '@hourly UTC', settledMs: Date.now() - 3_600_000 }]
+      writeFileSync(join(directory, 's/schedules.json'), JSON.stringify(saved))
+    }
+    const next = hosts.map(({ name }, index) => tier.startAgain(name, index + 2))
+    for (const host of next) await untilLastRun(host, 'done')
+    const times = (await Promise.all(next.map(dueTimesOn))).flat()
+    expect(times).toEqual([...new Set(times)])
+  },
+)
 
 test.concurrent(
-  'a run outlives its agent, and ends at its timeout or with the host',
+  'a failed run sends a notification, and a successful manual run clears the alert',
+  SLOW,
+  async () => {
+    await using tier = await Tier.open()
+    const messages = join(tier.directory, 'messages')
+    const notify = `echo "$NOTIFY_DETAIL" >>${messages}`
+    const balancer = tier.balancer({}, { notify })
+    const host = startHost(tier, 2, { schedule: FAR_AWAY })
+    await eventually(
+      () => tier.ask(balancer, 'status'),
+      text => /^backup +\d.*none recorded$/m.test(text),
+    )
+    expect(await tier.ask(host, 'why', 'backup')).toContain('backup is a scheduled job')
+
+    setFile(tier, 'fail', true)
+    await expect(runByHand(tier, balancer)).rejects.toThrow(
+      /exit code 3[^]*begun\nError: the bucket is gone\n/,
+    )
+    await eventually(
+      () => linesOf(messages).join('\n'),
+      text => /exit status 3.*the bucket is gone/.test(text),
+    )
+
+    setFile(tier, 'fail', false)
+    expect(await runByHand(tier, host)).toMatch(/^begun\nfinished$/m)
+    await until(async () => (await alertOn(balancer)) === undefined)
+    expect(await tier.ask(balancer, 'status')).toMatch(/^backup .* done on web-2 .* ago, took /m)
+    expect(await tier.ask(host, 'history')).toMatch(
+      /failed: exit status 3.*run backup[^]*done.*run backup/,
+    )
+    expect(await tier.ask(host, 'logs', 'backup')).toMatch(/bucket is gone[^]*finished/)
+  },
+)
+
+test.concurrent(
+  'a run survives a restart of its agent, but stops when it times out or the host shuts down',
   SLOW,
   async () => {
     await using tier = await Tier.open()
@@ -182,50 +190,54 @@ test.concurrent(
   },
 )
 
-test('deploys start no run, and let one finish in its release; --clean ends it', SLOW, async () => {
-  await using fleet = await DeployTier.open([1, 2])
-  const hold = join(fleet.tier.directory, 'hold')
-  // The subshell leaves behind a child process that no root process waits for.
-  const command = `(sleep 900 & echo $! >child); while [ -e ${fleet.onHosts(hold)} ]; do sleep 0.1; done; kill $(cat child) && echo "ran $(cat version)"`
-  const report = {
-    command,
-    schedule: FAR_AWAY,
-    hosts: [fleet.destination(2)],
-    ephemeral: ['child'],
-    pre_deploy: 'echo "prepared $(cat version)"',
-  }
-  fleet.configure('shop', [1, 2], { report })
-  const muster = async (...args: string[]) => {
-    const { status, output } = await fleet.muster('shop', args)
-    expect(status, output).toBe(0)
-    return output
-  }
-  const deploy = (version: string, ...more: string[]) => {
-    fleet.commit('shop', version)
-    return muster('deploy', '--canary-time', '0', ...more)
-  }
-  expect(await deploy('v1')).toContain('prepared v1')
-  expect(await muster('status')).toMatch(/^report +\d.*none recorded$/m)
-  expect(await muster('run', 'report', '--', 'id', '-un')).toContain('muster-shop')
+test(
+  'a deploy starts no run and lets a running job finish in its own release, but --clean stops the job',
+  SLOW,
+  async () => {
+    await using fleet = await DeployTier.open([1, 2])
+    const hold = join(fleet.tier.directory, 'hold')
+    // The subshell leaves behind a child process that no root process waits for.
+    const command = `(sleep 900 & echo $! >child); while [ -e ${fleet.onHosts(hold)} ]; do sleep 0.1; done; kill $(cat child) && echo "ran $(cat version)"`
+    const report = {
+      command,
+      schedule: FAR_AWAY,
+      hosts: [fleet.destination(2)],
+      ephemeral: ['child'],
+      pre_deploy: 'echo "prepared $(cat version)"',
+    }
+    fleet.configure('shop', [1, 2], { report })
+    const muster = async (...args: string[]) => {
+      const { status, output } = await fleet.muster('shop', args)
+      expect(status, output).toBe(0)
+      return output
+    }
+    const deploy = (version: string, ...more: string[]) => {
+      fleet.commit('shop', version)
+      return muster('deploy', '--canary-time', '0', ...more)
+    }
+    expect(await deploy('v1')).toContain('prepared v1')
+    expect(await muster('status')).toMatch(/^report +\d.*none recorded$/m)
+    expect(await muster('run', 'report', '--', 'id', '-un')).toContain('muster-shop')
 
-  writeFileSync(hold, '')
-  const run = fleet.start('shop', ['run', 'report'])
-  await untilLastRun(fleet.agent(2), 'running')
-  await deploy('v2')
-  await deploy('v3')
-  await muster('rollback', '--canary-time', '0')
-  rmSync(hold)
-  expect(await run.exited, run.output).toBe(0)
-  expect(run.output).toContain('ran v1')
-  expect(await muster('run', 'report')).toContain('ran v2')
-  expect(await dueTimesOn(fleet.agent(2))).toHaveLength(2)
+    writeFileSync(hold, '')
+    const run = fleet.start('shop', ['run', 'report'])
+    await untilLastRun(fleet.agent(2), 'running')
+    await deploy('v2')
+    await deploy('v3')
+    await muster('rollback', '--canary-time', '0')
+    rmSync(hold)
+    expect(await run.exited, run.output).toBe(0)
+    expect(run.output).toContain('ran v1')
+    expect(await muster('run', 'report')).toContain('ran v2')
+    expect(await dueTimesOn(fleet.agent(2))).toHaveLength(2)
 
-  writeFileSync(hold, '')
-  const ended = fleet.start('shop', ['run', 'report'])
-  await untilLastRun(fleet.agent(2), 'running')
-  await deploy('v4', '--clean')
-  expect(await ended.exited).not.toBe(0)
-  expect(await fleet.tier.ask(fleet.agent(2), 'history')).toMatch(
-    /failed: it was stopped.*run shop_report/,
-  )
-})
+    writeFileSync(hold, '')
+    const ended = fleet.start('shop', ['run', 'report'])
+    await untilLastRun(fleet.agent(2), 'running')
+    await deploy('v4', '--clean')
+    expect(await ended.exited).not.toBe(0)
+    expect(await fleet.tier.ask(fleet.agent(2), 'history')).toMatch(
+      /failed: it was stopped.*run shop_report/,
+    )
+  },
+)

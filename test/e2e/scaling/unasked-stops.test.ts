@@ -9,7 +9,7 @@ import { expect, test } from 'vitest'
 import { linesOf, LONG_TIMEOUT_CHECK, Tier, type TierAgent } from '../../harness/tier.ts'
 import { eventually, until } from '../../harness/wait.ts'
 
-test('a surplus worker may end its job, until somebody asks for a stop. Then doctor names stop.timeout', async () => {
+test('a surplus worker can finish its job unless someone asks for a stop, after which doctor suggests raising stop.timeout', async () => {
   await using tier = await Tier.open()
   const [lines, done] = [join(tier.directory, 'lines'), join(tier.directory, 'done')]
   const finish = `echo signal >> ${lines}; until rm ${done}; do sleep 0.1; done 2>&-; echo done >> ${lines}; exit`
@@ -37,7 +37,9 @@ test('a surplus worker may end its job, until somebody asks for a stop. Then doc
   )
 })
 
-test('a surplus replica keeps its sticky client, who reads for a while', { tags: 'slow' }, async () => {
+test('a surplus replica keeps its sticky client even if the client sends no request for a while', {
+  tags: 'slow',
+}, async () => {
   await using tier = await Tier.open()
   tier.balancer({}, {}, {}, { pools: { web: { check: LONG_TIMEOUT_CHECK, sticky: 'cookie' } } })
   const env = {

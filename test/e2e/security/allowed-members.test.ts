@@ -48,7 +48,7 @@ function untilRefused(lb: TierAgent, names: readonly string[]) {
   )
 }
 
-test('a member that the pool does not allow loses its sticky clients, and is named', async () => {
+test('a member that is not in allow_servers loses its sticky clients, and an alert names it', async () => {
   await using tier = await Tier.open()
   const lb = startBalancer(tier, { sticky: 'cookie' }, { api: { traefik: {} } })
   tier.backend('blog', 3)
@@ -74,7 +74,7 @@ test('a member that the pool does not allow loses its sticky clients, and is nam
 })
 
 test(
-  'no stick table, list, restart, false name or false address brings a refused server back',
+  "a refused server can't get back in through a stick table, a server list, a restart, or a forged name or address",
   SLOW,
   async () => {
     await using tier = await Tier.open()
@@ -129,44 +129,48 @@ test(
   },
 )
 
-test('a refused member does not count for replicas, and takes no part in a restart', SLOW, async () => {
-  await using tier = await Tier.open()
-  const lb = startBalancer(tier, { allow_servers: [tier.ip(2), tier.ip(3)] })
-  const start = (name: string, host: number, more: object = {}) => {
-    const { web } = tier.services(name, host) as { web: { env: object } }
-    const env = { ...web.env, PORT: undefined }
-    return tier.muster(name, host, {
-      cluster: { join: [tier.gossip(1)] },
-      services: { web: { ...web, env, port: 'auto', scale: 2, ...more } },
-    })
-  }
-  const hosts = [start('shop-1', 2), start('shop-2', 3)]
-  await untilReady(lb, ['shop-1', 'shop-2'])
+test(
+  "a refused member's replicas are not counted, and a rolling restart skips the member",
+  SLOW,
+  async () => {
+    await using tier = await Tier.open()
+    const lb = startBalancer(tier, { allow_servers: [tier.ip(2), tier.ip(3)] })
+    const start = (name: string, host: number, more: object = {}) => {
+      const { web } = tier.services(name, host) as { web: { env: object } }
+      const env = { ...web.env, PORT: undefined }
+      return tier.muster(name, host, {
+        cluster: { join: [tier.gossip(1)] },
+        services: { web: { ...web, env, port: 'auto', scale: 2, ...more } },
+      })
+    }
+    const hosts = [start('shop-1', 2), start('shop-2', 3)]
+    await untilReady(lb, ['shop-1', 'shop-2'])
 
-  // This name sorts first, so the member would be the first to restart if it were allowed.
-  start('a-blog', 4, { scale: 3 })
-  await tier.serf('liar', 5, [...tier.joinQuickly(), '-tag=pool.web='])
-  await untilRefused(lb, ['a-blog'])
-  for (const agent of [lb, ...hosts])
+    // This name sorts first, so the member would be the first to restart if it were allowed.
+    start('a-blog', 4, { scale: 3 })
+    await tier.serf('liar', 5, [...tier.joinQuickly(), '-tag=pool.web='])
+    await untilRefused(lb, ['a-blog'])
+    for (const agent of [lb, ...hosts])
+      await eventually(
+        () => agent.status(),
+        ({ members }) => members.alive === 5,
+      )
+
+    const output = await tier.ask(lb, 'restart', 'web', '--all-hosts')
+    expect(output).toContain('restarting web on shop-1 and shop-2\n')
+    expect(output).toContain('a-blog was skipped')
+    await untilReady(lb, ['shop-1', 'shop-2'])
+
+    await tier.ask(lb, 'scale', 'web', '4')
     await eventually(
-      () => agent.status(),
-      ({ members }) => members.alive === 5,
+      () => readyIn(lb),
+      ready => ready.length === 4,
     )
-
-  const output = await tier.ask(lb, 'restart', 'web', '--all-hosts')
-  expect(output).toContain('restarting web on shop-1 and shop-2\n')
-  expect(output).toContain('a-blog was skipped')
-  await untilReady(lb, ['shop-1', 'shop-2'])
-
-  await tier.ask(lb, 'scale', 'web', '4')
-  await eventually(
-    () => readyIn(lb),
-    ready => ready.length === 4,
-  )
-})
+  },
+)
 
 test(
-  'only named addresses get logs, restarts and migrations, and others get no log line',
+  'only addresses in allow_commands_from can request logs, restarts and migrations, and others never see a log line',
   SLOW,
   async () => {
     await using tier = await Tier.open(await Machines.open([1, 2, 3]))

@@ -59,7 +59,7 @@ async function untilAlert({ socket }: TierAgent, wanted: string): Promise<string
   return await eventually(find, Boolean)
 }
 
-test('a stranger reaches only the public ports of an application, although its file names no other', {
+test("an outsider can reach only an application's public ports, even if muster.yaml doesn't list its other ports", {
   tags: 'slow',
 }, async () => {
   await using fleet = await DeployTier.open([1, 2])
@@ -105,7 +105,7 @@ test('a stranger reaches only the public ports of an application, although its f
   )
 })
 
-test("a neighbour that takes a server's port gets no connection, and an alert names it", {
+test("another user's process that takes a server's port gets no connections, and an alert names the process", {
   tags: 'slow',
 }, async () => {
   await using fleet = await DeployTier.open([1])
@@ -131,7 +131,7 @@ test("a neighbour that takes a server's port gets no connection, and an alert na
   expect(await status()).toMatchObject({ state: 'starting' })
 })
 
-test("a container's ports are published on the cluster's address, and closed to strangers unless they are public", {
+test("a container's ports are published on the cluster address, and are closed to outsiders unless they are public", {
   tags: 'slow',
 }, async () => {
   await using hosts = new Scope()

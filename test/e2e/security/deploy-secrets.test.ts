@@ -4,7 +4,7 @@
 import { expect, test } from 'vitest'
 import { DeployTier } from '../../harness/deploy-tier.ts'
 
-test('a build gets no file into its release that only root may read', async () => {
+test("a build can't get a file that only root may read into its release", async () => {
   await using fleet = await DeployTier.open([1])
   const host = (script: string) => fleet.machines.processes(1).exec('sh', '-ec', script)
   const build = 'mkdir open; until [ -e open/d ]; do sleep 0.1; done'
@@ -23,7 +23,7 @@ test('a build gets no file into its release that only root may read', async () =
   expect(output).toContain('the build user cannot read the build output')
 })
 
-test('a crash is quoted as it was written, and with no part of a secret', async () => {
+test('the output of a crashed service is quoted verbatim, except that secrets are fully masked', async () => {
   await using fleet = await DeployTier.open([1])
   const SHOP_DSN = `dbname=shop_production pw="example123" options=${'x'.repeat(200)}`
   const command = `echo "Error: database shop_orders does not exist: $DSN"; exit 1`

@@ -80,7 +80,7 @@ async function untilAlert({ socket }: TierAgent, reason: string): Promise<string
   return await eventually(find, Boolean)
 }
 
-test('only the balancer and the host reach a server, until the line from doctor lets a neighbour in', async () => {
+test('only the load balancer and the host itself reach a server, until the setting that doctor suggests lets a neighbor in', async () => {
   await using site = await openSite()
   const { tier, machines, on, connect, server } = site
   const [ip, ip6] = [tier.ip(2), machines.network.ip6(2)]
@@ -112,7 +112,7 @@ test('only the balancer and the host reach a server, until the line from doctor 
   expect(await on(2, 'nft list tables')).toBe('')
 })
 
-test('a port is closed before its process starts, also with port: auto and after a reboot', {
+test('a port is protected before its process starts, even with port: auto and after a reboot', {
   tags: 'slow',
 }, async () => {
   await using site = await openSite()
@@ -130,7 +130,7 @@ test('a port is closed before its process starts, also with port: auto and after
   expect(linesOf(seen)).toEqual(['1', '2']) // after the reboot, the table also allows the load balancer
 })
 
-test('the table outlives its agent, returns after a flush, and lets a balancer without an agent in', {
+test('the nftables table outlives its agent, is restored after a flush, and allows a load balancer whose agent is dead', {
   tags: 'slow',
 }, async () => {
   await using site = await openSite()
@@ -179,7 +179,7 @@ test('the table outlives its agent, returns after a flush, and lets a balancer w
   await until(async () => (await on(2, 'nft list tables')) === '')
 })
 
-test('a balancer that has left is still let in, because it uses its saved servers after a reboot', {
+test('a load balancer that left the cluster is still allowed, because it uses its saved servers after a reboot', {
   tags: 'slow',
 }, async () => {
   await using site = await openSite()
@@ -198,7 +198,7 @@ test('a balancer that has left is still let in, because it uses its saved server
   await until(async () => (await connect(1, tier.ip(2), 3000)) === 'refused')
 })
 
-test('a balancer uses no server that refuses its address, although the port of its check answers', {
+test("a server that refuses the load balancer's address stays out of rotation, even though its health check port responds", {
   tags: 'slow',
 }, async () => {
   await using site = await openSite()
@@ -217,7 +217,7 @@ test('a balancer uses no server that refuses its address, although the port of i
   expect(await ask(tier.site)).toBe('web-2')
 })
 
-test('doctor says which ports are open: those in a registry, and all without nft', {
+test("doctor reports the ports that stay open: those announced to a registry, and all of them if nft doesn't work", {
   tags: 'slow',
 }, async () => {
   await using site = await openSite()
@@ -238,7 +238,7 @@ test('doctor says which ports are open: those in a registry, and all without nft
   await until(async () => (await connect(3, tier.ip(2), 3000)) === 'open')
 })
 
-test("a neighbour reaches neither a container's published port nor its own address, but other containers do", {
+test("a neighbor can reach neither a container's published port nor its IP address, but containers can reach the port", {
   tags: 'slow',
 }, async () => {
   await using hosts = new Scope()

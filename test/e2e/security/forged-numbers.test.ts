@@ -9,7 +9,7 @@ import { LONG_TIMEOUT_CHECK, readyIn, CLUSTER_KEY, Tier, untilReady } from '../.
 import { eventually } from '../../harness/wait.ts'
 import { seededRandom } from '../../../src/base/tools/index.ts'
 
-test('the highest numbers neither end queries nor take a host out, and a Serf agent that keeps one is named', async () => {
+test("forged maximum clock values don't break queries or remove a host, and an alert names a Serf agent that accepted one", async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2)
@@ -42,7 +42,7 @@ test('the highest numbers neither end queries nor take a host out, and a Serf ag
   ])
 })
 
-test('after 20 s of all attacks, no agent has crashed, and the guide for a theft repairs the cluster', {
+test('no agent crashes during 20 s of every attack, and following the guide for a stolen key repairs the cluster', {
   tags: 'slow',
 }, async () => {
   const { signal } = new AbortController()

@@ -38,7 +38,7 @@ function startLiar(tier: Tier, tags: object, handlers: Record<string, () => unkn
   )
 }
 
-test("a member's name and its report of a deploy are quoted in each command", async () => {
+test("a member's name and its deploy report are quoted in the output of status and history", async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer({ profile: 'local' }, {}, LONG_TIMEOUT_CHECK)
   const name = 'web-3$(touch${IFS}x)'
@@ -59,7 +59,7 @@ test("a member's name and its report of a deploy are quoted in each command", as
   expect(history).toContain(`«${LIE}» (says `)
 })
 
-test("a member's sentences and log lines are shown as its own", { tags: 'slow' }, async () => {
+test("a member's messages and log lines are attributed to that member", { tags: 'slow' }, async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const service = { name: 'jobs', state: 'backoff', stateAgeMs: 1, restarts: 1, isFrozen: false }
@@ -82,7 +82,7 @@ test("a member's sentences and log lines are shown as its own", { tags: 'slow' }
   expect(doctor).toContain(`«${LIE}» (says evil)`)
 })
 
-test('a balancer refuses a huge list of routes', { tags: 'slow' }, async () => {
+test('a load balancer refuses a huge list of routes', { tags: 'slow' }, async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK, { labels: { pools: ['web'] } })
   const routes = Array<object>(300_000).fill({})
@@ -95,7 +95,7 @@ test('a balancer refuses a huge list of routes', { tags: 'slow' }, async () => {
   )
 })
 
-test('a flood of reports leaves the older history, which tells of the records that are left out', {
+test("a flood of reports doesn't push out older history, and the history shows that records were dropped", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -117,7 +117,7 @@ test('a flood of reports leaves the older history, which tells of the records th
   expect(records).toContainEqual(expect.objectContaining({ event: 'gap' }))
 })
 
-test('a handover is refused while the file has an error, because a new key in it would be ignored', async () => {
+test("a handover is refused while the agent's configuration is invalid, because a new key in it would be ignored", async () => {
   await using tier = await Tier.open()
   const agent = tier.muster('web', 1, {})
   await eventually(() => agent.status(), Boolean)

@@ -67,7 +67,7 @@ function curl(url: string, ...flags: string[]): Promise<string> {
   return tier.exec(...curlOptions(), ...flags, url)
 }
 
-test('a local user without a key reads nothing and changes nothing, on both addresses', async () => {
+test("a local user without a key can neither read nor change anything, on the dashboard's address or the API's", async () => {
   for (const origin of [page, api]) {
     for (const path of READING) expect(await statusOf(origin + path), path).toBe(401)
     expect(await statusOf(`${origin}/v1/status`, { key: '0'.repeat(32) })).toBe(401)
@@ -76,7 +76,7 @@ test('a local user without a key reads nothing and changes nothing, on both addr
   }
 })
 
-test('the page comes without a key, in the encoding of the browser, with a policy and an etag', async () => {
+test('the dashboard loads without a key, in an encoding that the browser accepts, with a content security policy and an ETag', async () => {
   const { status, headers, body } = await send(page, { headers: { 'sec-fetch-site': 'cross-site' } })
   expect({ status, body }).toEqual({ status: 200, body: expect.stringContaining('<script') as unknown })
   expect(headers['content-security-policy']).toMatch(/^default-src 'none'; script-src 'sha256-/)
@@ -87,7 +87,7 @@ test('the page comes without a key, in the encoding of the browser, with a polic
   }
 })
 
-test('a link works once, its code is no key, and its key has the name of the person behind sudo', async () => {
+test('a login link works only once, its code is not an API key, and the resulting key names the user who ran sudo', async () => {
   const command = ['env', 'SUDO_USER=anna', process.execPath, tier.program, 'dashboard']
   const output = await tier.exec(...command, '--socket', lb.socket)
   expect(output).toContain(`ssh -N -L 7375:${tier.ip(1)}:7375 anna@${tier.ip(1)}`)
@@ -105,7 +105,7 @@ test('a link works once, its code is no key, and its key has the name of the per
   expect(await statusOf(`${page}/v1/login`, { method: 'POST', key: login.key })).toBe(401)
 })
 
-test('another site in the browser, and a page behind a changed name, are refused even with a key', async () => {
+test('cross-site requests and DNS rebinding are refused, even with a valid key', async () => {
   const key = await keyFor(lb, page)
   const ask = (headers: Record<string, string>) => statusOf(`${page}/v1/status`, { key, headers })
   expect(await ask({ 'sec-fetch-site': 'same-origin', host: 'localhost:9000' })).toBe(200)
@@ -119,7 +119,7 @@ test('another site in the browser, and a page behind a changed name, are refused
   expect(Object.keys(preflight.headers).join()).not.toContain('access-control')
 })
 
-test('a key of another host is worthless, and a server says which hosts have the page', async () => {
+test('a key from another host is refused, and a host without the dashboard says which hosts have it', async () => {
   const key = await keyFor(web, otherHost)
   expect(await statusOf(`${otherHost}/v1/status`, { key })).toBe(200)
   expect(await statusOf(`${page}/v1/status`, { key })).toBe(401)
@@ -127,7 +127,7 @@ test('a key of another host is worthless, and a server says which hosts have the
   expect(problems).toEqual([expect.stringContaining('Run `muster dashboard` on: lb')])
 })
 
-test('each role may do only its own things, and no key reaches configuration, certificates or keys', async () => {
+test('each role is limited to its own endpoints, and no key gives access to configuration, certificates or keys', async () => {
   const [operator, viewer] = [await keyFor(lb, page), await keyFor(lb, page, 'viewer')]
   const metrics = /credentials: "(\w+)"/.exec(await tier.ask(lb, 'dashboard', '--metrics'))?.[1] ?? ''
   for (const path of ['/v1/report', '/v1/why', '/v1/logs?service=web&node=web-1']) {
@@ -145,7 +145,7 @@ test('each role may do only its own things, and no key reaches configuration, ce
     expect(await statusOf(`${api}/v1/${name}`, { method: 'POST', key: operator }), name).toBe(403)
 })
 
-test("each action is in the history once, with the key's person, also if it was refused", async () => {
+test("each action is in the history once under the name of the key's user, even if it was refused", async () => {
   const [key, viewer] = [await keyFor(lb, page), await keyFor(lb, page, 'viewer', 'wall')]
   const act = (method: string, path: string) => statusOf(`${page}/v1/${path}&user=eve`, { method, key })
   expect(await statusOf(`${page}/v1/drain?server=web-1`, { method: 'POST', key: viewer })).toBe(403)
@@ -168,7 +168,7 @@ test("each action is in the history once, with the key's person, also if it was 
   )
 })
 
-test('HAProxy serves dashboard.host over HTTPS only, and other names reach the site', async () => {
+test('HAProxy serves dashboard.host over HTTPS only, and other domains still reach the site', async () => {
   const withKey = ['-H', `authorization: Bearer ${await keyFor(lb, page)}`]
   const secure = `https://${HOST}:8443`
   expect(await curl(`${secure}/v1/version`)).toContain('the key is missing')
@@ -179,7 +179,7 @@ test('HAProxy serves dashboard.host over HTTPS only, and other names reach the s
   expect(await curl('https://shop.example.test:8443/', '-i')).toContain('x-backend-name: web-1')
 })
 
-test('connections without a key make room for a person who has one', async () => {
+test("hundreds of idle connections without a key don't lock out a user who has a key", async () => {
   const key = await keyFor(lb, page)
   const idle = []
   for (let i = 0; i < 600; i++) {
@@ -191,7 +191,7 @@ test('connections without a key make room for a person who has one', async () =>
   for (const socket of idle) socket.destroy()
 })
 
-test('a revoked key ends its stream, and other keys keep working', async () => {
+test('revoking a key closes its event stream, and other keys keep working', async () => {
   const [key, other] = [await keyFor(lb, page, 'viewer', 'bob'), await keyFor(lb, page)]
   const stream = await open(`${page}/v1/stream`, { key })
   expect(String(await once(stream, 'data'))).toMatch(/^event: report\ndata: \{/)
@@ -202,7 +202,7 @@ test('a revoked key ends its stream, and other keys keep working', async () => {
   expect(await statusOf(`${page}/v1/status`, { key: other })).toBe(200)
 })
 
-test('keys outlast the agent but not their time, and a taken port does not stop the next agent', async () => {
+test("keys survive an agent restart but still expire, and the next agent starts even if the dashboard's port is taken", async () => {
   const [key, old] = [await keyFor(lb, page), await keyFor(lb, page, 'operator', 'yesterday')]
   const events = text(await open(`${page}/v1/stream`, { key }))
   await apiRequest(lb.socket, 'POST /v1/handover')
@@ -234,7 +234,7 @@ test('keys outlast the agent but not their time, and a taken port does not stop 
   expect(await newLink()).toMatchObject({ address: { port: 7375 }, problems: [] })
 })
 
-test('a page that is open through HAProxy hears of a stop, and does not delay it', async () => {
+test("a dashboard that is open through HAProxy is told when the agent stops, and doesn't delay the stop", async () => {
   const withKey = ['-H', `authorization: Bearer ${await keyFor(lb, page)}`]
   const stream = tier.run('page', [
     ...curlOptions(),

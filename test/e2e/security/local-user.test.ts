@@ -10,7 +10,7 @@ import { defaultRunDir } from '../../../src/cli/options/standard-dirs.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')
 
-test("commands use sockets of the agent's user, and no port gives rights", async () => {
+test("commands use sockets that only the agent's user can open, and no TCP port grants control", async () => {
   await using tier = await Tier.open()
   const run = join(tier.directory, 'lb/r')
   mkdirSync(run, { recursive: true })
@@ -33,7 +33,7 @@ test("commands use sockets of the agent's user, and no port gives rights", async
   expect(response.headers.get('location')).toContain('st=DENY')
 })
 
-test('while the agent is down, commands try no port that any user can take', async () => {
+test("while the agent is down, commands don't fall back to a port that any user could listen on", async () => {
   await using tier = await Tier.open()
   const env = { MUSTER_RUN_DIR: tier.directory }
   for (const words of [
@@ -50,7 +50,7 @@ test('while the agent is down, commands try no port that any user can take', asy
   }
 })
 
-test('muster doctor warns of RPC on TCP, unless it has a key', async () => {
+test('muster doctor warns about RPC over TCP unless cluster.rpc_auth is set', async () => {
   await using tier = await Tier.open()
   const open = tier.muster('open', 1, { cluster: { rpc: tier.ip(1) } })
   const closed = tier.muster('closed', 2, { cluster: { rpc: tier.ip(2), rpc_auth: 'secret' } })
@@ -60,7 +60,7 @@ test('muster doctor warns of RPC on TCP, unless it has a key', async () => {
   expect(await tier.ask(closed, 'members')).toContain('closed') // the socket needs no key
 })
 
-test('an agent does not start in a directory of another user', async ({ skip }) => {
+test('an agent refuses to start in a directory that belongs to another user', async ({ skip }) => {
   await using tier = await Tier.open()
   for (const name of ['r', 's']) {
     const directory = join(tier.directory, name, name)
@@ -72,7 +72,7 @@ test('an agent does not start in a directory of another user', async ({ skip }) 
   }
 })
 
-test('commands do not take any folder muster in /tmp for the run directory', async () => {
+test("commands use a muster directory in /tmp as the run directory only if it contains the agent's socket", async () => {
   await using tier = await Tier.open()
   const [standard, own] = [join(tier.directory, 'run'), join(tier.directory, 'muster')]
   mkdirSync(own)

@@ -9,7 +9,7 @@ import { eventually } from '../../harness/wait.ts'
 /** Matches the marker word that every secret in these tests contains. */
 const PLANTED = /PLANTED\w*/g
 
-test('no command, log or event log shows a secret, but plan tells which ones change', async () => {
+test('no command, log or event log shows a secret, but plan shows which secrets change', async () => {
   await using tier = await Tier.open()
   const lb = start(tier, 'one')
   await untilReady(lb, ['lb'])
@@ -73,7 +73,7 @@ async function outputOf(tier: Tier, agent: TierAgent, ...args: string[]): Promis
   )
 }
 
-test('Node does not obey a file that --env-file names among the arguments', async () => {
+test("Node.js doesn't load a file that is passed to muster with --env-file", async () => {
   await using tier = await Tier.open()
   const path = join(tier.directory, '.env')
   writeFileSync(path, 'NODE_OPTIONS=--require=/no/such/file\n')

@@ -51,7 +51,7 @@ function untilRunning(agent: TierAgent) {
   )
 }
 
-test('no service, finish or handler gets a setting of Muster from the variables of the agent', async () => {
+test("services, finish commands and event handlers don't inherit the environment variables that hold Muster's settings", async () => {
   await using tier = await Tier.open()
   const dump = (name: string) => `(env; echo end) >${tier.directory}/${name}.env`
   const finish = { command: ['sh', '-c', dump('finish')] }
@@ -214,7 +214,7 @@ asRoot(
   },
 )
 
-test('a restart reads env_file again, and the plan names the file and its variables', async () => {
+test('a restart rereads env_file, and the plan names the file and the environment variables that changed', async () => {
   await using tier = await Tier.open()
   const [envFile, seen] = [join(tier.directory, '.env'), join(tier.directory, 'seen')]
   writeFileSync(envFile, 'TOKEN=first\nOLD=1\n')

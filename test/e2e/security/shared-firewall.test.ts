@@ -67,7 +67,7 @@ async function untilAllEcho(host: string, ports: readonly number[]): Promise<voi
   await eventually(ask, left => left.length === 0)
 }
 
-test("an application that fills the table does not stop its neighbour's DNS", {
+test("an application that floods the nftables table doesn't break its neighbor's DNS lookups", {
   tags: 'slow',
 }, async () => {
   await using host = await openHost()
@@ -101,7 +101,7 @@ test("an application that fills the table does not stop its neighbour's DNS", {
   await client.untilOutput('resolved')
 })
 
-test("a datagram to an application's port does not stop the requests of the next program on that port", {
+test("a datagram to an application's port doesn't block the requests of the next program that uses the port", {
   tags: 'slow',
 }, async () => {
   await using host = await openHost()
@@ -133,7 +133,7 @@ test("a datagram to an application's port does not stop the requests of the next
   }
 })
 
-test("an application closes neither its neighbour's public UDP port nor that of another program", {
+test("an application can't make the firewall close its neighbor's public UDP port, or the port of another program", {
   tags: 'slow',
 }, async () => {
   await using host = await openHost()
@@ -170,7 +170,7 @@ test("an application closes neither its neighbour's public UDP port nor that of 
   await untilAllEcho(ip, ports)
 })
 
-test('a neighbour that has listened on a public TCP port does not close it for its owner', {
+test('a public TCP port stays open for its owner after a neighbor has listened on it', {
   tags: 'slow',
 }, async () => {
   await using host = await openHost()
@@ -190,7 +190,7 @@ test('a neighbour that has listened on a public TCP port does not close it for i
   second.destroy()
 })
 
-test('a server whose backlog is full is reached by SYN cookies, and a thief of its port is not', {
+test('a server with a full backlog is reachable through SYN cookies, but a process that steals its port is not', {
   tags: 'slow',
 }, async () => {
   await using host = await openHost()

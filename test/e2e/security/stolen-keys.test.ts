@@ -71,7 +71,7 @@ async function restart(tier: Tier, agent: TierAgent, host: number, env = {}): Pr
   return next
 }
 
-test('muster keys --rotate lasts over a restart, and doctor fails if the next start would use another key', async () => {
+test('a key from muster keys --rotate survives a restart, and doctor fails if the next start would use a different key', async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2, { cluster })
@@ -95,7 +95,7 @@ test('muster keys --rotate lasts over a restart, and doctor fails if the next st
   await expect(tier.ask(again, 'doctor')).rejects.toThrow('would use a different cluster key')
 })
 
-test('a member that fails during a change of the key is not locked out', { tags: 'slow' }, async () => {
+test('a member that fails during a key rotation is not locked out', { tags: 'slow' }, async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
   tier.backend('web-2', 2, { cluster })
@@ -110,7 +110,7 @@ test('a member that fails during a change of the key is not locked out', { tags:
   )
 })
 
-test('the history has the address of a member that restarts a service', async () => {
+test('the history shows the address of a member that restarted a service', async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2, { cluster })
@@ -120,7 +120,7 @@ test('the history has the address of a member that restarts a service', async ()
   expect(await tier.ask(web, 'history')).toMatch(/ops from \d+\.\d+\.\d+\.\d+/)
 })
 
-test('a member that claims to be a balancer can neither plant, order nor hold up a certificate', {
+test("a member that pretends to be a load balancer can't plant, order or delay a certificate", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -163,7 +163,7 @@ test('a member that claims to be a balancer can neither plant, order nor hold up
   })
 })
 
-test('after the guide for a theft, the thief of both keys gets no request, no key and no certificate', {
+test('after the guide for stolen keys is followed, a thief who had both keys gets no requests, keys or certificates', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -198,7 +198,9 @@ test('after the guide for a theft, the thief of both keys gets no request, no ke
   })
 })
 
-test('a drain outlasts a rotation of the key, and no new key', { tags: 'slow' }, async () => {
+test('a drain survives a key rotation, but not a switch to a completely new key', {
+  tags: 'slow',
+}, async () => {
   await using tier = await Tier.open()
   let lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
   const drained = async () => (await apiRequest(lb.socket, 'GET /v1/drains', {})).drains.length

@@ -28,7 +28,7 @@ const untilAlert = (agent: TierAgent, text: string) =>
     status => sentencesIn(status).some(warning => warning.includes(text)),
   )
 
-test.concurrent('a server of a failed member stays out after a break, until an operator or its agent brings it back', {
+test.concurrent("a failed member's server that went down stays out of rotation until an operator or its agent brings it back", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -57,7 +57,7 @@ test.concurrent('a server of a failed member stays out after a break, until an o
   await untilReady(balancer, ['web-2'])
 })
 
-test.concurrent("a container's server goes with its agent, although its checks never fail", {
+test.concurrent("a container's server leaves rotation when its agent dies, even though its health checks never fail", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -79,7 +79,7 @@ test.concurrent("a container's server goes with its agent, although its checks n
   await tier.signal('web-3', 'CONT')
 })
 
-test.concurrent('a recorded join gets no requests, and garbage is a note', async () => {
+test.concurrent('a replayed join gets no requests, and unreadable packets raise only an info alert', async () => {
   await using tier = await Tier.open()
   const recorded: Buffer[] = []
   const listener = createServer(socket => {

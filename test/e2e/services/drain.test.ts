@@ -62,7 +62,7 @@ async function plain(tier: Tier, name: string, host: number) {
   return tier.serf(name, host, ['-tag', 'role=backend', ...tier.joinQuickly()])
 }
 
-test.concurrent('a plain Serf agent stays drained on every balancer after kill -9, after its return, and on a new balancer', async () => {
+test.concurrent('a plain Serf agent stays drained on every load balancer, even a new one, after kill -9 of it or of a load balancer', async () => {
   await using tier = await Tier.open()
   const first = balancerOn(tier, 1)
   const second = balancerOn(tier, 2)
@@ -130,7 +130,7 @@ test.concurrent('a plain Serf agent stays drained on every balancer after kill -
   expect((await muster(second, 'drain', '--undo', 'web-11')).exit).toBe(1)
 })
 
-test.concurrent('the undo of a drain says so if the server still cannot take traffic', {
+test.concurrent("undoing a drain warns if the server still can't take traffic", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -147,7 +147,7 @@ test.concurrent('the undo of a drain says so if the server still cannot take tra
   expect(undone.stderr).toMatch(/^web-11 is no longer drained\nbut web-11 .*refused/)
 })
 
-test.concurrent('muster drain waits for running requests, shows their age and exits with 5 when it times out, and --force needs a reason', async () => {
+test.concurrent('muster drain waits for open requests, shows their age and exits with 5 on timeout, and --force needs a reason', async () => {
   await using tier = await Tier.open()
   const balancer = balancerOn(tier, 1)
   await eventually(
@@ -207,7 +207,7 @@ test.concurrent('muster drain waits for running requests, shows their age and ex
   expect(drains).toMatchObject([{ server: 'web-11', forced: true, reason: 'test', done: true }])
 })
 
-test.concurrent('muster leave is refused for the last server and the last balancer unless forced, is recorded in the event log, and SIGTERM is never refused', async () => {
+test.concurrent('muster leave refuses the last server or load balancer, a forced leave is logged, and SIGTERM is never refused', async () => {
   await using tier = await Tier.open()
   const balancer = balancerOn(tier, 1)
   const only = tier.backend('web-11', 11, { cluster: LOCAL })
@@ -242,7 +242,7 @@ test.concurrent('muster leave is refused for the last server and the last balanc
   )
 })
 
-test.concurrent('two balancers confirm a drain, and a balancer confirms the drain of its own service', async () => {
+test.concurrent('two load balancers confirm a drain, and a load balancer confirms the drain of its own service', async () => {
   await using tier = await Tier.open()
   const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } }
   const first = tier.muster('lb-1', 1, {

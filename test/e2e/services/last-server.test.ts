@@ -40,7 +40,7 @@ async function startSite(tier: Tier, drain: string) {
 const restart = (tier: Tier, { socket }: TierAgent) =>
   new TestProcess([process.execPath, tier.program, 'restart', 'web', '--socket', socket])
 
-test.concurrent('an event stream and a tunnel on the only server make no request fail, and the command says what it waits for', async () => {
+test.concurrent('restarting the only server with an event stream and a tunnel open fails no new request, and says what it waits for', async () => {
   await using tier = await Tier.open()
   const { agent, body } = await startSite(tier, '14s')
   const tunnel = get(tier.site, { headers: { connection: 'upgrade', upgrade: 'test' } })
@@ -64,7 +64,7 @@ test.concurrent('an event stream and a tunnel on the only server make no request
   expect(await command.exited).toBe(0)
 })
 
-test.concurrent('a long download on the only server is finished, and the command counts failed requests', {
+test.concurrent('restarting the only server lets a long download finish, and reports the number of failed requests', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

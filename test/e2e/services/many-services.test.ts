@@ -9,7 +9,7 @@ import { eventually } from '../../harness/wait.ts'
 /** The record of these services has 40 entries, and a tag carries at most 32. */
 const POOLS = Array.from({ length: 20 }, (_, index) => `shop${index}`)
 
-test('a balancer that comes later finds all 20 scaled services of a host, and follows a change', async () => {
+test('a load balancer that joins later finds all 20 scaled services of a host, and notices when one is scaled up', async () => {
   await using tier = await Tier.open()
   writeFileSync(join(tier.directory, 'version'), '1')
   const common = { command: ['perl', TINY_APP, 'web'], cwd: tier.directory, port: 'auto', scale: 1 }

@@ -14,7 +14,7 @@ http.createServer((request, response) => {
   setTimeout(() => response.end('good'), 200)
 }).listen(process.env.PORT, process.env.HOST)`
 
-test('replicas that leak alike are replaced, and that costs no request', async () => {
+test('replicas that leak memory at the same rate are replaced without losing a request', async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer({}, {}, { tcp: true })
   const hosts = [2, 3].map(host => {

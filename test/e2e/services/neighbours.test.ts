@@ -53,7 +53,7 @@ done
 exec sleep 100`
 
 test.runIf(CAN_LIMIT)(
-  'a service whose workers take all memory is killed, named and started again, and its larger neighbour loses no request',
+  'a service whose workers use up all memory is killed, reported and restarted, and its larger neighbor loses no request',
   { tags: 'slow' },
   async () => {
     await using tier = await Tier.open()
@@ -92,7 +92,7 @@ test.runIf(CAN_LIMIT)(
   },
 )
 
-test('the kernel takes a command of muster run first, then services and hooks, and the agent and HAProxy last', async () => {
+test('the OOM killer picks a muster run command first, then services and hooks, and the agent and HAProxy last', async () => {
   await using tier = await Tier.open()
   const noting = (name: string) => `cat /proc/self/oom_score_adj >${join(tier.directory, name)}`
   const services = { jobs: { command: `${noting('service')}; exec sleep 100` } }
@@ -126,7 +126,7 @@ test('the kernel takes a command of muster run first, then services and hooks, a
   expect(Number(await tier.exec('cat', `/proc/${haproxy}/oom_score_adj`))).toBe(own)
 })
 
-test("a loud service gets a bounded share of the agent's log, which counts the missing lines, and muster logs has them", async () => {
+test("a noisy service gets a limited share of the agent's log, omitted lines are counted, and muster logs still has them", async () => {
   await using tier = await Tier.open()
   const services = {
     loud: { command: "seq -f 'loud %090g' 30000; exec sleep 100" },
@@ -145,7 +145,7 @@ test("a loud service gets a bounded share of the agent's log, which counts the m
   expect(output).toContain('service quiet: last words')
 })
 
-test("a crash loop gets a bounded share of the agent's log and of the history", {
+test("a crash loop gets a limited share of the agent's log and of the history", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

@@ -41,14 +41,14 @@ const forcingHttps = (status: number) =>
     `...(q.headers['x-forwarded-proto'] === 'https' ? [${status}] : [301, { location: 'https://' + q.headers.host + q.url }])`,
   )
 
-test.concurrent('a broken version behind a redirect to HTTPS is refused, and a good one is not', async () => {
+test.concurrent('a broken version behind a redirect to HTTPS fails the readiness check, and a working version passes', async () => {
   expect(await restartWith(forcingHttps(200))).toMatch(/web: ready$/)
   expect(await restartWith(forcingHttps(404))).toContain(
     'web failed: the readiness check is failing: GET / answered 404',
   )
 })
 
-test.concurrent('a check that sees only a redirect, or only HTTP/2, passes and says so', {
+test.concurrent('a readiness check that gets only a redirect, or only HTTP/2, passes with a note', {
   tags: 'slow',
 }, async () => {
   expect(await restartWith(serving("302, { location: '/login' }"))).toContain(
@@ -59,7 +59,7 @@ test.concurrent('a check that sees only a redirect, or only HTTP/2, passes and s
   )
 })
 
-test.concurrent('a refused Host header is named with its setting, before the time for the start is over', {
+test.concurrent('if the application rejects the Host header, the error names ready.host without waiting for the timeout', {
   tags: 'slow',
 }, async () => {
   const app = serving("q.headers.host === 'club.example' ? 200 : 400")
@@ -69,7 +69,7 @@ test.concurrent('a refused Host header is named with its setting, before the tim
   expect(await restartWith(app, { host: 'club.example' })).toMatch(/web: ready$/)
 })
 
-test.concurrent('a slow start names ready.timeout, and does not quote what the stop signal has caused', async () => {
+test.concurrent("the error for a slow start names ready.timeout, and doesn't quote output that the stop signal caused", async () => {
   await using tier = await Tier.open()
   const command =
     'trap "echo Error: shutting down; exit" TERM; echo migrating; while :; do sleep 0.1; done'
@@ -83,13 +83,13 @@ test.concurrent('a slow start names ready.timeout, and does not quote what the s
   expect(JSON.stringify(services[0]?.why)).not.toContain('shutting down')
 })
 
-test.concurrent('an application that listens on another address, such as localhost, is told so, before the time for the start is over', async () => {
+test.concurrent('an application that listens on another address, such as localhost, is reported without waiting for the timeout', async () => {
   expect(await restartWith(serving('200'), {}, { host: 2 })).toContain(
     'web failed: the readiness check is failing: its process listens on port 3000, but not on the address IP; make the service listen on 0.0.0.0',
   )
 })
 
-test.concurrent('an application that ignores PORT is told about the port, and not about more time', {
+test.concurrent("the error for an application that ignores PORT points to the port, and doesn't suggest a longer timeout", {
   tags: 'slow',
 }, async () => {
   const output = await restartWith(serving('200'), { timeout: '10s' }, { port: '0' })

@@ -6,7 +6,7 @@ import { MUSTER, programPath } from '../../harness/programs.ts'
 import { Tier } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
 
-test('the agent tells systemd and s6 when it is up, and its service can speak to neither', async () => {
+test('the agent notifies systemd and s6 when it is ready, and its service inherits neither notification channel', async () => {
   await using tier = await Tier.open()
   const path = (name: string) => join(tier.directory, name)
   const systemd = tier.run('systemd', [

@@ -118,7 +118,7 @@ function edit({ directory }: TierAgent, change: (services: Record<string, object
   writeFileSync(path, JSON.stringify({ ...config, services: change(config.services) }))
 }
 
-test('a rolling restart of three hosts loses no request, and a version that does not start reaches only the first', async () => {
+test('a rolling restart of three hosts loses no request, and a version that fails to start reaches only the first host', async () => {
   await using tier = await Tier.open()
   const fleet = new Cluster(tier, 3, { port: tier.ports.web })
   await fleet.untilServing(3)
@@ -140,7 +140,7 @@ test('a rolling restart of three hosts loses no request, and a version that does
   expect(verdict.posts).toBeGreaterThan(0)
 })
 
-test('with all replicas on one host, a version that does not start replaces none, also in a second restart', {
+test('with all replicas on one host, a version that fails to start replaces none of them, even in a second restart', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -164,7 +164,7 @@ test('with all replicas on one host, a version that does not start replaces none
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0 })
 })
 
-test('a restart replaces all replicas, new ones first, and a host without a replica comes last', {
+test('a restart replaces all replicas, starts the new ones first, and handles a host without replicas last', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -183,7 +183,7 @@ test('a restart replaces all replicas, new ones first, and a host without a repl
   await fleet.untilServing(2)
 })
 
-test('with a fixed port the command says that one replica is missing, and no other host starts one', {
+test('with a fixed port, a restart warns that the service is one replica short, and no other host starts a replacement', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -198,7 +198,7 @@ test('with a fixed port the command says that one replica is missing, and no oth
   expect(await askMany(tier.site)).toEqual(before.map(name => `${name}-v2`))
 })
 
-test('without any replica, a restart reads env_file again, and says that nothing was restarted', {
+test('with no replicas running, a restart rereads env_file and says that nothing was restarted', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -216,7 +216,7 @@ test('without any replica, a restart reads env_file again, and says that nothing
   await until(async () => (await fleet.versions()).join() === 'v2')
 })
 
-test('plan and apply tell the truth about a new, a changed and a removed service with scale', {
+test('plan and apply correctly describe a scaled service that is new, changed or removed', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

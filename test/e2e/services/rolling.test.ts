@@ -153,7 +153,7 @@ async function standUp(tier: Tier, cluster: object, stop: object) {
   return { balancers, backends }
 }
 
-test('rolling replacements of applications that die at once lose nothing, sticky users included', async () => {
+test('a rolling replacement of applications that die immediately on SIGTERM loses no request, even for sticky users', async () => {
   await using tier = await Tier.open()
   const [cluster, stop] = [{ profile: 'local' }, { drain: '700ms' }]
   const { balancers, backends } = await standUp(tier, cluster, stop)
@@ -170,7 +170,7 @@ test('rolling replacements of applications that die at once lose nothing, sticky
   expect(load.sent()).toBeGreaterThan(100)
 })
 
-test('a server that stops names a frozen balancer and waits for it until the deadline, and the other balancers lose nothing', {
+test('a stopping server names a frozen load balancer and waits for it until the deadline, and the others lose no request', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

@@ -75,7 +75,7 @@ async function changing(
   return { agent, pid, response }
 }
 
-test.concurrent('after SIGUSR2 while a service drains before its replacement, the next agent adopts the service and continues', async () => {
+test.concurrent('after SIGUSR2 while a service is draining, the next agent adopts the service and finishes replacing it', async () => {
   await using tier = await Tier.open()
   const { agent, pid, response } = await changing(tier)
   await tier.signal('web-2', 'USR2')

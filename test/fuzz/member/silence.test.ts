@@ -7,7 +7,7 @@ test.concurrent.for([
   ['spins', 'while :; do :; done'],
   ['is blocked', 'read line'],
   ['is stopped', 'kill -STOP $$'],
-] as const)('a process that %s exceeds the limit of silence', async ([, script]) => {
+] as const)('a process that %s is detected as silent for too long', async ([, script]) => {
   const child = spawn('sh', ['-c', script])
   using _ = { [Symbol.dispose]: () => void child.kill('SIGKILL') }
   const silence = await eventually(

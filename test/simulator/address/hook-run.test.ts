@@ -45,7 +45,7 @@ test.for<[string, Application, FaultKind, string[]]>([
   expect(site.servedAt()).toHaveLength(2)
 })
 
-test('a dead host keeps only the name of its data, and each move is told', async () => {
+test('only the domain whose data is on a dead host stays with that host, and each move is reported', async () => {
   const { site, toggle } = await open('DNS', { ...SHOP, sleeps: true }, notesOn('a'))
   expect(await toggle('a', 'dead')).toEqual(['shop to b'])
   expect(site.agents.get('b')?.failover.alerts()).toMatchObject([
@@ -55,7 +55,7 @@ test('a dead host keeps only the name of its data, and each move is told', async
   expect(site.told).toEqual(['b', 'b'])
 })
 
-test('a floating address ends on the side that serves more, and stays there after the cut', async () => {
+test('in a network partition, a floating IP ends up on the side that serves more domains, and stays there afterwards', async () => {
   const { toggle } = await open(FLOATING, SHOP, notesOn('a'))
   expect(await toggle('b', 'path')).toEqual(['shop,notes to b', 'shop,notes to a'])
   expect(await toggle('b', 'path')).toEqual([])
@@ -66,7 +66,7 @@ test.for<[string, string, FaultKind, Application[]]>([
   ['the former active balancer had no server', 'a', 'path', [notesOn('c')]],
   ['only the tunnel was cut', 'b', 'tunnel', [SHOP, notesOn('c')]],
 ])(
-  'a floating address stays if the servers are back before the other balancer: %s',
+  "a floating IP doesn't move if the servers come back before the other load balancer does: %s",
   async ([, host, kind, applications]) => {
     const { site, toggle } = await open(FLOATING, ...applications)
     await toggle(host, kind)
@@ -75,14 +75,14 @@ test.for<[string, string, FaultKind, Application[]]>([
   },
 )
 
-test('a backup that gets its servers back does not wait for a dead balancer', async () => {
+test("a standby that gets its servers back doesn't wait for a dead load balancer", async () => {
   const { toggle } = await open(FLOATING, notesOn('c'))
   await toggle('c', 'path')
   await toggle('a', 'dead')
   expect(await toggle('c', 'path', 5_000)).toEqual(['notes to b'])
 })
 
-test('a backup that gets its servers back takes the address if the other balancer stays cut off', async () => {
+test('a standby that gets its servers back takes the floating IP if the other load balancer stays unreachable', async () => {
   const { toggle } = await open(FLOATING, notesOn('c'))
   await toggle('c', 'path')
   await toggle('a', 'tunnel')
@@ -92,26 +92,26 @@ test('a backup that gets its servers back takes the address if the other balance
 test.for([
   ['stays if its balancer learns late', 18_000, []],
   ['moves if its balancer never learns', Infinity, ['shop,notes to b']],
-] as const)('a floating address %s that a host is back', async ([, lagMs, moves]) => {
+] as const)('a floating IP %s that a host is back', async ([, lagMs, moves]) => {
   const { site, toggle } = await open(FLOATING, SHOP, notesOn('c'))
   await toggle('c', 'dead')
   site.lagsUntilMs.set('a', site.clock.nowMs() + lagMs)
   expect(await toggle('c', 'dead', 40_000)).toEqual(moves)
 })
 
-test('a floating address leaves a balancer that cannot connect to a server, within 20 s', async () => {
+test("a floating IP moves within 20 s from a load balancer that can't connect to a server", async () => {
   const { toggle } = await open(FLOATING, SHOP, notesOn('b'))
   expect(await toggle('a', 'one-way', 20_000)).toEqual(['shop,notes to b'])
 })
 
-test('a backup with closed ports is an alert, and takes no visitors', async () => {
+test("a standby with closed ports raises an alert, and doesn't take over the traffic", async () => {
   const { site, toggle } = await open('DNS', SHOP)
   await toggle('b', 'closed')
   expect(site.agents.get('b')?.balancer.portProblems(0)).toMatchObject([{ ports: [80] }])
   expect([await toggle('a', 'offline', 10_000), await toggle('a', 'offline')]).toEqual([[], []])
 })
 
-test('a backup whose closed ports nobody has found yet gives the visitors back', async () => {
+test("a standby whose closed ports weren't detected yet takes over the traffic, but gives it back", async () => {
   const { toggle } = await open('DNS', SHOP)
   await toggle('b', 'closed', 0)
   expect([await toggle('a', 'offline', 10_000), await toggle('a', 'offline')]).toEqual([
@@ -120,7 +120,7 @@ test('a backup whose closed ports nobody has found yet gives the visitors back',
   ])
 })
 
-test('ports that close on all load balancers stay an alert, but stop no failover, because a CDN may get in (O37)', async () => {
+test("ports that are closed on all load balancers raise an alert but don't block failover, because a CDN may be allowed (O37)", async () => {
   const { site, toggle } = await open('DNS', SHOP)
   await toggle('a', 'closed', 0)
   expect(await toggle('b', 'closed')).toEqual([])
@@ -128,7 +128,7 @@ test('ports that close on all load balancers stay an alert, but stop no failover
   expect(await toggle('a', 'dead')).toEqual(['shop to b'])
 })
 
-test('a failover ends within 10 s after the provider is back, and is an outage until then', async () => {
+test('a failover counts as an outage while the DNS provider is down, and completes within 10 s once it is back', async () => {
   const { site, toggle } = await open('DNS', SHOP)
   await toggle('b', 'provider', 0)
   await toggle('a', 'dead', 65_000)
@@ -136,7 +136,7 @@ test('a failover ends within 10 s after the provider is back, and is an outage u
   expect(await toggle('b', 'provider', 10_000)).toEqual(['shop to b'])
 })
 
-test('if the host with the visitors dies during a cut, the operator can call them back', async () => {
+test('if the host that has the traffic dies during a network partition, the operator can move the traffic back', async () => {
   const { site, toggle } = await open('DNS', SHOP)
   await toggle('b', 'path')
   expect(await toggle('b', 'dead')).toEqual([])
@@ -145,7 +145,7 @@ test('if the host with the visitors dies during a cut, the operator can call the
   expect(site.servedAt()).toEqual(['shop'])
 })
 
-test("the end of a cut does not undo the operator's move", async () => {
+test("the end of a network partition doesn't undo the operator's move", async () => {
   const { site, toggle } = await open('DNS', SHOP)
   await toggle('b', 'path')
   site.agents.get('a')?.failover.take(false)
@@ -153,11 +153,11 @@ test("the end of a cut does not undo the operator's move", async () => {
   expect(await toggle('b', 'path')).toEqual(['shop to a'])
 })
 
-test('no move leaves fewer names served, and a dead host keeps no name that the other can serve', async () => {
+test('no move reduces the number of domains served, and a dead host keeps no domain that the other host can serve', async () => {
   for (let seed = 1; seed <= 6; seed++)
     expect((await runHook(seed)).problems, `seed ${seed}`).toEqual([])
 })
 
-test.for(Object.values(LIMITS))("the guide's table has the case: %s", limit => {
+test.for(Object.values(LIMITS))('the high availability guide lists this limitation: %s', limit => {
   expect(readFileSync('docs/guides/high-availability.md', 'utf8')).toContain(`\n| ${limit} |`)
 })

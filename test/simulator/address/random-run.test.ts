@@ -11,13 +11,13 @@ function problemsOf(from: number, length: number, forcesMoves = false): string[]
   )
 }
 
-test('after overlapping faults one healthy balancer is active, and planned events break no connection', {
+test('after overlapping faults, one healthy load balancer is active, and planned events break no connection', {
   tags: 'slow',
 }, () => {
   expect([...problemsOf(1, 5), ...problemsOf(112, 1)]).toEqual([])
 })
 
-test('without the wait for the running move, the same checks find an early move and broken connections', () => {
+test("if moves don't wait for the previous move to finish, the checks detect an early move and broken connections", () => {
   const problems = problemsOf(1, 1, true)
   expect(problems).toContainEqual(expect.stringContaining('still had connections'))
   expect(problems).toContainEqual(expect.stringContaining('planned events broke'))

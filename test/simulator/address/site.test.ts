@@ -23,7 +23,7 @@ function problemsOf({ agent }: Host, site: Site) {
   return agent?.balancer.problemsOf(agent.election, [], site.clock.nowMs())
 }
 
-test('after a power loss, keepalived moves the address without any agent', () => {
+test('after a power loss, keepalived moves the virtual IP even if no agent is running', () => {
   const { site, first, second } = start(2)
   second.killAgent()
   first.cutPower()
@@ -38,13 +38,13 @@ test.each([
   'loses a pool',
   'loses all servers',
   'is drained',
-] as const)('the address leaves a balancer that %s, and does not come back by itself', fault => {
+] as const)("the virtual IP leaves a load balancer that %s, and doesn't move back by itself", fault => {
   const { site, during, first } = start(3)
   during(FAULTS[fault](first), 12_000)
   expect([site.moves, first.hasAddress]).toEqual([1, false])
 })
 
-test('a move to a third balancer waits for the connections of the last move, but a move back does not', () => {
+test("a move to a third load balancer waits for the previous move's connections, but a move back doesn't", () => {
   const { site, operator, first, second, third } = start(3)
   site.openConnection(20_000)
   operator.moveTo(second)
@@ -62,7 +62,7 @@ test('a move to a third balancer waits for the connections of the last move, but
   expect([site.active(), site.brokenConnections]).toEqual([[third], 0])
 })
 
-test('a balancer that stops gives the address back to a drained one, rather than break its endless connection', () => {
+test("a stopping load balancer hands the virtual IP back to a drained one rather than break that one's long-lived connection", () => {
   const { site, first, second } = start(3)
   site.openConnection(600_000)
   first.isDrained = true
@@ -75,7 +75,7 @@ test('a balancer that stops gives the address back to a drained one, rather than
   expect([successor.power, first.hasAddress, site.brokenConnections]).toEqual(['off', false, 0])
 })
 
-test('a balancer that cannot serve does not wait for the connections of the last move', () => {
+test("a load balancer that can't serve gives up the virtual IP without waiting for the previous move's connections", () => {
   const { site, first, second } = start(3)
   site.openConnection(600_000)
   first.isDrained = true
@@ -88,7 +88,7 @@ test('a balancer that cannot serve does not wait for the connections of the last
 })
 
 test.each([1_000, 8_000, 60_000])(
-  'a backup whose cable was cut for %i ms takes nothing from the active balancer',
+  "a standby whose cable was cut for %i ms doesn't take the virtual IP from the active load balancer",
   cutMs => {
     const { site, during, first, second } = start(2)
     during(FAULTS['loses its cable'](second), cutMs)
@@ -96,14 +96,14 @@ test.each([1_000, 8_000, 60_000])(
   },
 )
 
-test('after a long freeze, the address stays with the balancer that has taken it', () => {
+test('after a long freeze, the virtual IP stays with the load balancer that took over', () => {
   const { site, during, first, second } = start(2)
   during(FAULTS.freezes(first), 20_000)
   expect(site.active()).toEqual([second])
   expect(problemsOf(second, site)).toMatchObject([{ code: 'vip-two-active' }])
 })
 
-test('two active balancers that are split learn of each other by gossip, and neither gives up', () => {
+test('two load balancers that are both active in a network partition learn of each other by gossip, and both stay active', () => {
   const { site, first, second } = start(2)
   FAULTS['and the others are split'](first, site)
   site.clock.advance(5_000)
@@ -112,7 +112,7 @@ test('two active balancers that are split learn of each other by gossip, and nei
   expect(site.active()).toHaveLength(2)
 })
 
-test('balancers that have never reached each other learn by gossip that both are active', () => {
+test('load balancers that have never reached each other learn by gossip that both are active', () => {
   const site = new Site(1, 2)
   const [first, second] = site.hosts as [Host, Host]
   FAULTS['and the others are split'](first, site)
@@ -120,7 +120,7 @@ test('balancers that have never reached each other learn by gossip that both are
   expect(problemsOf(second, site)).toMatchObject([{ code: 'vip-two-active', agoMs: 0 }])
 })
 
-test('without VRRP, the agents leave one balancer active, and name the one that hears nothing', () => {
+test('if VRRP is blocked, the agents keep only one load balancer active, and an alert names the one that gets no VRRP packets', () => {
   const { site, first, second } = start(2)
   FAULTS['and the others lose VRRP'](first, site)
   site.clock.advance(10_000)
@@ -130,7 +130,7 @@ test('without VRRP, the agents leave one balancer active, and name the one that 
   )
 })
 
-test('a balancer that stops waits for a successor whose agent is silent for a moment', () => {
+test('a stopping load balancer waits for a successor whose agent is briefly silent', () => {
   const { site, during, first, second } = start(2)
   const repair = FAULTS['and the others lose their reports'](first, site)
   site.clock.advance(2_000)
@@ -140,7 +140,7 @@ test('a balancer that stops waits for a successor whose agent is silent for a mo
 })
 
 test.each(['first', 'second'] as const)(
-  'a new agent on the %s balancer of a planned move breaks no connection, at whichever step it comes',
+  'restarting the agent of the %s load balancer at any step of a switchover breaks no connection',
   which => {
     for (let afterMs = 0; afterMs <= 600; afterMs += 50) {
       const { site, operator, during, ...hosts } = start(2)

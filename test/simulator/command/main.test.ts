@@ -31,14 +31,14 @@ function sim(args: readonly string[], interruptAt?: string): Promise<Ended> {
   })
 }
 
-test('Ctrl-C ends it with a summary of what was through, and 130', async () => {
+test('Ctrl-C stops the simulator with a summary of the finished runs and exit status 130', async () => {
   const long = ['--members=1000', '--seeds=1', '--jobs=1']
   const ended = await sim(long, ' at a time')
   expect(ended).toMatchObject({ code: 130, out: '0 of 0 clusters of 1000 always agreed again\n' })
   expect(ended.told).toContain('interrupted: 0 of 1 clusters were through')
 })
 
-test('the random tests name their seeds', { tags: 'slow' }, async () => {
+test('the random tests report their seeds', { tags: 'slow' }, async () => {
   const { code, out } = await sim(['--members=3', '--seeds=2', '--from=7', '--jobs=1', '-o', 'json'])
   expect(code).toBe(0)
   expect(JSON.parse(out)).toEqual({ members: 3, core: 'serf', runs: [{ seed: 7 }, { seed: 8 }] })

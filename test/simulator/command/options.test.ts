@@ -24,13 +24,13 @@ test('without arguments, the simulator runs random tests of 100 members', async 
   expect(await read()).toMatchObject({ kind: 'random', members: 100 })
 })
 
-test('small clusters have Serf above memberlist, large ones memberlist alone, unless told otherwise', async () => {
+test('by default, small clusters run Serf on top of memberlist, and large clusters run only memberlist', async () => {
   expect(await read('--members=100')).toMatchObject({ core: 'serf' })
   expect(await read('--members=1000')).toMatchObject({ core: 'memberlist' })
   expect(await read('--members=1000', '--core=serf')).toMatchObject({ core: 'serf' })
 })
 
-test('the command that replays a cluster names only what is not the usual, and is understood', async () => {
+test('the command that replays a cluster lists only non-default options, and parses back to the same cluster', async () => {
   expect(replayOf({ members: 100, core: 'serf', seed: 9041 })).toBe('npm run sim -- --seed=9041')
   const cluster = { members: 1000, core: 'serf', seed: 9041 } as const
   const [, args = ''] = replayOf(cluster).split(' -- ')
@@ -52,6 +52,6 @@ test.each([
   await expect(read(...line.split(' '))).rejects.toThrow(error)
 })
 
-test('the help starts no run', async () => {
+test("--help doesn't start a run", async () => {
   await expect(read('--help', '--members', '1000')).rejects.toMatchObject({ exitCode: 0 })
 })

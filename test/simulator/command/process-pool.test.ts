@@ -5,7 +5,7 @@ import { ProcessPool } from './process-pool.ts'
 const swarmJob = (members: number, seed: number) =>
   ({ kind: 'swarm', cluster: { members, core: members > 50 ? 'memberlist' : 'serf', seed } }) as const
 
-test('a seed gives the same steps in any process, however many there are', {
+test('a seed gives the same result in any process of the pool as in the main process', {
   tags: 'slow',
 }, async () => {
   const outcomes = new Map<number, Outcome | undefined>()
@@ -15,7 +15,7 @@ test('a seed gives the same steps in any process, however many there are', {
   for (const { cluster } of jobs) expect(outcomes.get(cluster.seed)).toEqual(swarm(cluster))
 })
 
-test('a killed pool starts no further job', async () => {
+test('a killed pool starts no more jobs', async () => {
   const ended: string[] = []
   const jobs = [1, 2, 3].map(seed => swarmJob(100, seed))
   const pool = new ProcessPool(

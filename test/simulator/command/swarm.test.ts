@@ -9,7 +9,7 @@ test.each([
   { members: 60, core: 'serf' },
   { members: 100, core: 'memberlist' },
 ] as const)(
-  'a cluster of $members ($core), drawn from a new seed, agrees again after whatever happens to it',
+  'a cluster of $members members ($core) with a new random seed converges again after any sequence of faults',
   clusters => {
     const cluster = { ...clusters, seed: systemRandom.below(2 ** 31) }
     expect(swarm(cluster).failure, `replay: ${replayOf(cluster)}`).toBeUndefined()

@@ -8,10 +8,12 @@ async function problemsOf(firstSeed: number, runs: number): Promise<string[]> {
   return problems
 }
 
-test('a deploy ends in one version after faults at any step, and the next deploy works', async () => {
+test('after a fault at any step of a deploy, all hosts run the same version, and the next deploy works', async () => {
   expect(await problemsOf(1, 50)).toEqual([])
 })
 
-test('the same holds in 500 more runs', { tags: 'slow' }, async () => {
+test('all hosts run the same version after a deploy in 500 more random runs', {
+  tags: 'slow',
+}, async () => {
   expect(await problemsOf(51, 500)).toEqual([])
 })

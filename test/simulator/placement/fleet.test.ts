@@ -42,7 +42,7 @@ function countsDuring(fleet: Fleet, forMs: number): Fleet['counts'] {
   return Object.fromEntries(grown)
 }
 
-test('replicas are spread over the hosts, and at rest nothing changes', () => {
+test('replicas are spread evenly over the hosts, and nothing changes in the steady state', () => {
   const fleet = fleetOf(4, { min: 8 })
 
   expect(spreadOf(fleet)).toEqual([2, 2, 2, 2])
@@ -68,7 +68,7 @@ test.each([
   expect(fleet.isExact()).toBe(true)
 })
 
-test('the number rises and falls by many replicas in one step', () => {
+test('the number of replicas can rise or fall by many in a single step', () => {
   const fleet = fleetOf(3, {})
 
   fleet.wanted.set('web', 60)
@@ -88,7 +88,7 @@ test('the first replica starts without a delay, and only once', () => {
   expect(countsDuring(fleet, 30_000).starts).toBe(0)
 })
 
-test('all replicas of a drained host are replaced at once, and come back one at a time', () => {
+test('all replicas of a drained host are replaced at once, and move back one at a time when the drain is undone', () => {
   const fleet = fleetOf(3, { min: 12 })
   const host = fleet.machine('m1')
 
@@ -106,7 +106,7 @@ test('all replicas of a drained host are replaced at once, and come back one at 
 })
 
 test.each([true, false])(
-  'a host that comes and goes every 20 s gets no more replicas; has a disk: %s',
+  'replicas stop moving to a host that goes down every 20 s (host keeps its disk: %s)',
   hasDisk => {
     const fleet = fleetOf(3, { min: 6 })
     const host = fleet.machine('m3')
@@ -126,7 +126,7 @@ test.each([true, false])(
   },
 )
 
-test('a host that has all replicas gives one to a host that has just booted, also if that comes and goes', () => {
+test('a host that has all replicas gives one to a host that just booted, even if that host keeps going down', () => {
   const fleet = fleetOf(2, {})
   const host = fleet.machine('m2')
 
@@ -143,7 +143,7 @@ test('a host that has all replicas gives one to a host that has just booted, als
   expect(fleet.violations).toEqual([])
 })
 
-test('when a drain is undone, the other host has all replicas only for the time of a start', () => {
+test('when a drain is undone, the host gets a replica back as soon as one can start', () => {
   const fleet = fleetOf(2, {})
   const host = fleet.machine('m2')
 
@@ -155,7 +155,7 @@ test('when a drain is undone, the other host has all replicas only for the time 
   }
 })
 
-test('a worker does not move to even out the hosts', () => {
+test("workers aren't moved to even out the hosts", () => {
   const fleet = fleetOf(2, { pool: undefined, min: 4, max: 4 })
   fleet.machine('m2').switchOff()
   fleet.clock.advance(60_000)
@@ -165,7 +165,7 @@ test('a worker does not move to even out the hosts', () => {
   expect(countsDuring(fleet, 600_000)).toMatchObject({ starts: 0, stops: 0 })
 })
 
-test('one crash starts nothing elsewhere, and repeated crashes on one host do', () => {
+test('a single crash starts no replica on another host, but repeated crashes on one host do', () => {
   const fleet = fleetOf(3, {})
   const { replicas } = fleet.machine('m1')
 
@@ -178,7 +178,7 @@ test('one crash starts nothing elsewhere, and repeated crashes on one host do', 
   expect(fleet.isExact()).toBe(true)
 })
 
-test('a version that crashes everywhere is tried a few times, and is back soon after the repair', () => {
+test('a version that crashes on every host is retried only a few times, and recovers soon after it is fixed', () => {
   const fleet = fleetOf(8, {})
 
   for (const host of fleet.hosts) host.replicas.crash('web', true)
@@ -192,7 +192,7 @@ test('a version that crashes everywhere is tried a few times, and is back soon a
   expect(msUntilExact(fleet)).toBeLessThan(35_000) // the supervisor backs off for up to 30 s
 })
 
-test('if N does not fit, as many replicas run as fit, and those of a drained host stay', () => {
+test("if the desired replicas don't fit, as many as fit keep running, even on a drained host", () => {
   const fleet = fleetOf(3, { perHost: 1 })
 
   fleet.wanted.set('web', 5)
@@ -201,7 +201,7 @@ test('if N does not fit, as many replicas run as fit, and those of a drained hos
   expect(countsDuring(fleet, 120_000)).toMatchObject({ starts: 0, stops: 0 })
 })
 
-test('the number stays while all balancers are dead, also through a power loss of all hosts', () => {
+test('the desired replica count is kept while all load balancers are dead, even if all hosts lose power', () => {
   const fleet = fleetOf(3, {})
   fleet.wanted.set('web', 9)
   fleet.clock.advance(30_000)

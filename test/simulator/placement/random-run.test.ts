@@ -12,11 +12,11 @@ function problemsOf(seeds: readonly number[], trustsGossip = false): string[] {
   })
 }
 
-test('after overlapping faults there are exactly N replicas, and no planned event leaves too few', () => {
+test('after overlapping faults, exactly the desired number of replicas run, and no planned event leaves too few', () => {
   expect(problemsOf([4, 5, 8, 9, 12, 224])).toEqual([])
 })
 
-test('without the asks before a drain, the same check finds a replica too few', {
+test('if hosts trust gossip instead of asking each other before a drain, the check detects a missing replica', {
   tags: 'slow',
 }, () => {
   // Each of these seeds shows the problem. There are several, because a change in timing can happen to
@@ -34,6 +34,6 @@ test('a seed gives the same run each time', () => {
   expect(linesOf()).toEqual(linesOf())
 })
 
-test('20 more random runs on 2 to 50 hosts are right', { tags: 'slow' }, () => {
+test('20 more random runs on 2 to 50 hosts have no problems', { tags: 'slow' }, () => {
   expect(problemsOf(Array.from({ length: 20 }, (_, index) => 13 + index))).toEqual([])
 })

@@ -19,11 +19,13 @@ async function startPair() {
   return { cluster, a, b }
 }
 
-test('all nodes agree after loss, splits, crashes and wrong clocks, and no confirmed write is lost', async () => {
+test('all nodes agree after packet loss, network partitions, crashes and wrong clocks, and no confirmed write is lost', async () => {
   expect(await problemsOf(1, 20)).toEqual([])
 })
 
-test('the same holds in 500 more runs', { tags: 'slow' }, async () => {
+test('all nodes agree and no confirmed write is lost in 500 more random runs', {
+  tags: 'slow',
+}, async () => {
   expect(await problemsOf(21, 500)).toEqual([])
 })
 
@@ -43,7 +45,7 @@ test('a write reaches 200 members within 2 s, and few of them change their tags'
   }
 })
 
-test('a member that announces a digest without new entries is asked more and more seldom', async () => {
+test('a member that announces a digest but has no new entries is asked less and less often', async () => {
   const { cluster, b } = await startPair()
   b.tags = { 'muster.state': 'invented' }
   cluster.split(() => 0) // gossips the tag
@@ -53,7 +55,7 @@ test('a member that announces a digest without new entries is asked more and mor
   expect(cluster.requests).toBeLessThan(20)
 })
 
-test('a table shows no value that does not fit its schema, and says who has written the others', async () => {
+test("a table hides values that don't match its schema, and reports which node wrote each value", async () => {
   const { cluster, a, b } = await startPair()
   const changes: unknown[] = []
   b.agent?.numbers.onChange(rows => changes.push(...rows))

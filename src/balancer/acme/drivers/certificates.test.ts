@@ -100,7 +100,7 @@ async function startBalancer(askOthers: () => unknown[] | Promise<unknown[]> = (
   }
 }
 
-test('two balancers that announce an order at the same moment make only one', async () => {
+test('two load balancers that announce an order at the same moment place only one order', async () => {
   const both: Certificates[] = []
   const haveAnnounced = deferred()
   let isMet = false
@@ -121,7 +121,7 @@ test('two balancers that announce an order at the same moment make only one', as
 })
 
 test.for([365, -365])(
-  'a clock that jumps by %i days causes no order, and the status reports it',
+  'a clock jump of %i days does not trigger an order, and is reported in the status',
   async days => {
     const { certificates, wall, untilCertificate, untilProblem } = await startBalancer()
     await untilCertificate()
@@ -132,7 +132,7 @@ test.for([365, -365])(
   },
 )
 
-test('a damaged file is written again', async () => {
+test('a corrupted certificate file is rewritten', async () => {
   const { certificates, path, untilCertificate } = await startBalancer()
   await untilCertificate()
   const [{ pem = '' } = {}] = certificates.sharedState().hosts
@@ -144,7 +144,7 @@ test('a damaged file is written again', async () => {
   )
 })
 
-test('a balancer copies no certificate that is damaged, or has another name or key', async () => {
+test('a load balancer does not copy a certificate that is corrupted, is for another domain, or has the wrong key', async () => {
   const good = await orderCertificate(requestFor(HOST), ORDER_DEPS, NEVER)
   const other = await orderCertificate(requestFor('*.other.test'), ORDER_DEPS, NEVER)
   const KEY_BLOCK = /-----BEGIN PRIVATE.*/s
@@ -161,7 +161,7 @@ test('a balancer copies no certificate that is damaged, or has another name or k
   expect(served.status()?.certificate).toEqual(good)
 })
 
-test('a balancer copies no certificate that no known authority has signed, and the history says so', async () => {
+test('a load balancer does not copy a certificate that no known authority signed, and the event log says so', async () => {
   const good = await orderCertificate(requestFor(HOST), ORDER_DEPS, NEVER)
   const [certificate, key] = [join(tier.directory, 'forged.crt'), join(tier.directory, 'forged.key')]
   await tier.exec(
@@ -193,7 +193,7 @@ test('a balancer copies no certificate that no known authority has signed, and t
   ])
 })
 
-test('a member that is a silent balancer at each second question delays an order only once', async () => {
+test('a member that appears as an unresponsive load balancer in every other query delays an order only once', async () => {
   let questions = 0
   const balancer = await startBalancer(() => {
     elapsedMs += 10_000
@@ -203,7 +203,7 @@ test('a member that is a silent balancer at each second question delays an order
 })
 
 test.for(['/order-plz', '/chalZ', '/finalize-order'])(
-  'an order that breaks off after %s is continued',
+  'an order that is interrupted after %s is resumed',
   async step => {
     let earlier: OrderAttempt['order']
     const request = {
@@ -247,7 +247,7 @@ const FAULTS: Readonly<
 }
 
 test.for(Object.entries(FAULTS))(
-  'an order ends with a reason at each step if the authority %s',
+  'at each step, an order fails with the right reason if the authority %s',
   async ([fault, [code, answer]]) => {
     for (const step of ['/dir', '/sign-me-up', '/order-plz', '/my-order', '/certZ']) {
       // Skipped because an order without an account URL makes 250 requests, and the HTML case already
@@ -262,7 +262,7 @@ test.for(Object.entries(FAULTS))(
   },
 )
 
-test('an authority that does not answer does not hold up the end of the agent', async () => {
+test("an unresponsive authority does not delay the agent's shutdown", async () => {
   const isAsked = deferred()
   authority.answer = () => isAsked.resolve() ?? true
   const { status } = await startBalancer()

@@ -52,7 +52,7 @@ async function started(made: Rig): Promise<Balancer> {
   return balancer
 }
 
-test('a server that fails a wrong check gets traffic when the check is corrected', async () => {
+test('a server that fails a misconfigured health check gets traffic once the check is corrected', async () => {
   const made = await rig({ pools: poolsOf({ web: { check: { http: '/wrong' } } }) })
   const balancer = await started(made)
   const { server, http } = await web('127.0.21.2')
@@ -97,7 +97,7 @@ test('every change has a receipt with the servers, the cause, the method and the
   expect(new Set(receipts.map(({ id }) => id)).size).toBe(receipts.length)
 })
 
-test('a plan changes nothing, and apply then does exactly what it says', async () => {
+test('a plan changes nothing, and applying it does exactly what the plan says', async () => {
   const made = await rig()
   const balancer = await started(made)
   const a = await web('127.0.21.2')
@@ -158,7 +158,7 @@ test('if HAProxy refuses a configuration, the previous one stays active', async 
   expect(await readFile(made.config.configPath, 'utf8')).toContain('balance leastconn')
 })
 
-test("a plan has HAProxy's error message if HAProxy would refuse the file, for example because a certificate is gone", async () => {
+test("a plan includes HAProxy's error message if HAProxy would refuse the configuration, for example because a file is gone", async () => {
   const made = await rig({ reloadSpacingMs: 1 })
   const path = join(made.config.runDir, 'own.hbs')
   const page = join(made.config.runDir, '503.http')
@@ -187,7 +187,7 @@ test("a plan has HAProxy's error message if HAProxy would refuse the file, for e
   expect(files.filter(name => name.includes('planned'))).toEqual([])
 })
 
-test('the key of cookies and the entries of maps and ACLs change without a reload', async () => {
+test('the cookie key and the entries of maps and ACLs are changed without a reload', async () => {
   const made = await rig()
   const directory = dirname(made.config.configPath)
   const [template, map, list] = ['t.hbs', 'hosts.map', 'blocked.acl'].map(name =>
@@ -288,7 +288,7 @@ test('a new certificate needs a reload only if the configuration has no `stats s
   expect(await nameOf(made.port)).toBe('third.example')
 })
 
-test('servers that join during an update are not reported as somebody else’s change', async () => {
+test('servers that join during an update are not reported as drift', async () => {
   const made = await rig()
   const balancer = await started(made)
   const { server } = await web('0.0.0.0')
@@ -308,7 +308,7 @@ test('servers that join during an update are not reported as somebody else’s c
   expect(balancer.status().drifts).toEqual([])
 })
 
-test('a foreign change over the socket is undone and reported, but stays for a while if it is made repeatedly', async () => {
+test('drift through the socket is reverted and reported, but is left in place for a while if it keeps recurring', async () => {
   const made = await rig()
   const balancer = await started(made)
   const receipts = receiptsOf(balancer)
@@ -345,7 +345,7 @@ test('a foreign change over the socket is undone and reported, but stays for a w
   expect(await stateNow()).toBe(0)
 })
 
-test('the status names each foreign change that is kept, until an apply undoes it', async () => {
+test('the status lists drift that was kept, until an apply reverts it', async () => {
   const made = await rig({ drift: 'adopt' })
   const balancer = await started(made)
   const a = await web('127.0.21.2')
@@ -366,7 +366,7 @@ test('the status names each foreign change that is kept, until an apply undoes i
   expect(balancer.status().drifts.map(({ outcome }) => outcome)).toEqual(['restored'])
 })
 
-test('with adopt, a server stays in the maintenance that somebody has set while another server joins', async () => {
+test('with `drift: adopt`, a server that was manually put into maintenance stays there when another server joins', async () => {
   const made = await rig({ drift: 'adopt' })
   const balancer = await started(made)
   const [a, b] = [await web('127.0.21.2'), await web('127.0.21.3')]
@@ -382,7 +382,7 @@ test('with adopt, a server stays in the maintenance that somebody has set while 
   expect(balancer.status().drifts.map(({ outcome }) => outcome)).toEqual(['kept'])
 })
 
-test('a drain takes effect even if somebody else has changed the weight of the server', async () => {
+test("a drain takes effect even if the server's weight was changed outside Muster", async () => {
   const made = await rig({ drift: 'adopt' })
   const balancer = await started(made)
   const [a, b] = [await web('127.0.21.2'), await web('127.0.21.3')]
@@ -413,7 +413,7 @@ test('a drain takes effect even if somebody else has changed the weight of the s
   await until(async () => (await poke(made, 'get weight web/slot1')).startsWith('1 '))
 })
 
-test('somebody who repeatedly puts a server into maintenance gets it for a while, and it counts as no failure', async () => {
+test('a server that is repeatedly put into maintenance by hand is left there for a while, and does not count as flapping', async () => {
   const made = await rig()
   const balancer = await started(made)
   const [a, b] = [await web('127.0.21.2'), await web('127.0.21.3')]
@@ -458,7 +458,7 @@ test('a file that was edited by hand is saved and replaced, or kept with `drift:
   expect(await readFile(made.config.configPath, 'utf8')).toBe(`${ours}# mine\n`)
 })
 
-test('a reload never sends requests to servers that are known to be dead, even if somebody else makes it', async () => {
+test('a reload never sends requests to servers that are known to be dead, even if it is triggered outside Muster', async () => {
   const made = await rig({
     template: 'named',
     reloadSpacingMs: 1,
@@ -558,7 +558,7 @@ function nameOf(port: number): Promise<string | undefined> {
   })
 }
 
-test('the status lists old workers with their connections, and the oldest is ended if there are too many', async () => {
+test('the status lists old workers with their connections, and the oldest is stopped if there are too many', async () => {
   const made = await rig({ reloadSpacingMs: 1, old_workers: { max: 2, max_age: 3_600_000 } })
   const balancer = await started(made)
   const a = await web('127.0.21.2')
@@ -590,7 +590,7 @@ test('the status lists old workers with their connections, and the oldest is end
   for (const agent of kept) agent.destroy()
 })
 
-test('the number of requests on a server includes those of all old workers', async () => {
+test("a server's request count includes the requests in all old workers", async () => {
   const poolsWith = (server: string) => poolsOf({ web: { timeouts: { server } } })
   const oldWorkers = { max: 20, max_age: 3_600_000 }
   const made = await rig({ reloadSpacingMs: 1, old_workers: oldWorkers, pools: poolsWith('600s') })
@@ -616,7 +616,7 @@ test('the number of requests on a server includes those of all old workers', asy
   await until(async () => (await left()) === 0)
 })
 
-test("with a user's template that uses slots, members join and leave without a reload", async () => {
+test('with a custom template that uses slots, members join and leave without a reload', async () => {
   const made = await rig()
   const template = join(dirname(made.config.configPath), 'own.hbs')
   const lines = classicTemplate({ bind: `127.0.21.1:${made.port}` })
@@ -646,7 +646,7 @@ test("with a user's template that uses slots, members join and leave without a r
   expect(second.status().reloads).toBe(0)
 })
 
-test('a server that is taken out while a new configuration waits gets no traffic in the new one either', async () => {
+test('a server that is withdrawn while a reload is pending also gets no traffic after the reload', async () => {
   const made = await rig({ reloadSpacingMs: 1, pools: poolsOf({ web: { sticky: { key: 'first' } } }) })
   const balancer = await started(made)
   const [a, b] = [await web('127.0.194.2'), await web('127.0.194.3')]
@@ -677,7 +677,7 @@ test('a server that is taken out while a new configuration waits gets no traffic
 })
 
 test.each(['adopt', 'restore'] as const)(
-  'servers join and leave while a file that was edited by hand stays (drift: %s)',
+  'servers can join and leave while a hand-edited configuration file is kept (drift: %s)',
   async drift => {
     const made = await rig({ reloadSpacingMs: 1, drift })
     const balancer = await started(made)
@@ -743,7 +743,7 @@ class ReportingControl extends HaproxyControl {
   }
 }
 
-test('a drain that begins while a plan is made is applied at once', async () => {
+test('a drain that starts while a plan is being computed is applied immediately', async () => {
   let control: ReportingControl | undefined
   const made = await rig({}, { makeControl: (...parts) => (control = new ReportingControl(...parts)) })
   const balancer = await started(made)
@@ -759,7 +759,7 @@ test('a drain that begins while a plan is made is applied at once', async () => 
   expect(receipts.map(({ commands }) => commands)).toEqual([['set server web/slot1 state drain']])
 })
 
-test('a reload after an unknown reply keeps all drains, and is not reported as somebody else’s change', async () => {
+test('a reload after an unknown reply from HAProxy keeps all drains, and is not reported as drift', async () => {
   let control: DeafControl | undefined
   const made = await rig(
     { reloadSpacingMs: 1 },
@@ -802,7 +802,7 @@ test('an edited file is saved and replaced even if HAProxy has already loaded it
   await until(async () => (await balancer.plan()).method === 'nothing')
 })
 
-test('a withdrawn server is taken out even if HAProxy’s file cannot be read or replaced', async () => {
+test("a withdrawn server is taken out of rotation even if HAProxy's configuration file cannot be read or replaced", async () => {
   const made = await rig()
   const balancer = await started(made)
   const [a, b] = [await web('127.0.194.2'), await web('127.0.194.3')]
@@ -823,7 +823,7 @@ test('a withdrawn server is taken out even if HAProxy’s file cannot be read or
   expect(await readFile(made.config.configPath, 'utf8')).toContain(a.server.name)
 })
 
-test('a template may have a `program` section, and the files in it are not read as ACLs', async () => {
+test('a template may have a `program` section, and files named in that section are not read as ACLs', async () => {
   const made = await rig({ reloadSpacingMs: 1 })
   const [template, list] = [join(made.config.runDir, 't.hbs'), join(made.config.runDir, 'side.list')]
   await writeFile(list, 'a\nb\n')
@@ -835,7 +835,7 @@ test('a template may have a `program` section, and the files in it are not read 
   expect((await balancer.plan()).method).toBe('nothing')
 })
 
-test('a server that is taken out while a reload waits has a receipt with the commands and the causes', async () => {
+test('a server that is withdrawn while a reload is pending gets its own receipt, with the commands and causes', async () => {
   const made = await rig({ template: 'named', reloadSpacingMs: 1 })
   const balancer = await started(made)
   const [a, b] = [await web('127.0.194.2'), await web('127.0.194.3')]
@@ -869,7 +869,7 @@ test('a server that is taken out while a reload waits has a receipt with the com
   })
 })
 
-test('with `drift: adopt`, a foreign change of a server stays when others join, until an operator applies', async () => {
+test('with `drift: adopt`, a manual change to a server is kept when other servers join, until an operator runs apply', async () => {
   const made = await rig({ drift: 'adopt' })
   const balancer = await started(made)
   const [a, b] = [await web('127.0.21.2'), await web('127.0.21.3')]

@@ -42,18 +42,18 @@ function poolWith(
 
 const FULL = { requests: 10, responses: 10, open: 2 }
 
-test('an event loop gets no limit, however many requests it has', () => {
+test('a server with an event loop gets no connection limit, however many requests it has', () => {
   expect(poolWith({})({ requests: 5_000, responses: 5_000, open: 900 })).toBeUndefined()
 })
 
-test('a server with slots keeps its limit in an overload, and WebSockets do not count', () => {
+test('a server with a fixed concurrency keeps its limit when it is overloaded, and WebSockets do not count', () => {
   const second = poolWith({ concurrency: 2 })
   expect([second(FULL, 50), second(FULL, 90)]).toEqual([2, 2])
   expect(second({ ...FULL, open: 12, long: 10 })).toBeGreaterThanOrEqual(12)
   expect(second(FULL)).toBe(2)
 })
 
-test('unfinished uploads and idle streams take no slot, and open no further ones', () => {
+test('unfinished uploads and idle streams do not count toward the limit, and do not let extra requests in', () => {
   const second = poolWith({ max_connections: 2 })
   expect(second({ requests: 3, open: 30, long: 10, uploads: 20 })).toBeGreaterThanOrEqual(32)
   expect(second({ ...FULL, open: 32, long: 10, uploads: 20 }, 50)).toBe(32)
@@ -61,14 +61,14 @@ test('unfinished uploads and idle streams take no slot, and open no further ones
 
 const OVERFLOW = { ...FULL, open: 40, retries: 20, downs: 1 }
 
-test('a server whose backlog overflows gets a limit, until no request has waited for 10 s', () => {
+test('a server whose backlog overflows gets a limit, which is lifted once no request has been queued for 10 s', () => {
   const second = poolWith({})
   expect(second(OVERFLOW)).toBe(5)
   const afterSurge = Array.from({ length: 10 }, () => second(FULL))
   expect(afterSurge.slice(-2)).toEqual([5, HIGH_MAXCONN])
 })
 
-test('that limit rises while requests wait, as long as it brings more responses', () => {
+test('the limit after an overflow keeps rising while requests are queued, as long as that increases throughput', () => {
   const second = poolWith({})
   second(OVERFLOW)
   expect([10, 14, 18, 18, 18].map(responses => second({ ...FULL, responses }, 30))).toEqual([
@@ -76,11 +76,11 @@ test('that limit rises while requests wait, as long as it brings more responses'
   ])
 })
 
-test('requests that are sent again because the application has closed their connection set no limit', () => {
+test('retries caused by the application closing its connections do not trigger a limit', () => {
   expect(poolWith({})({ ...OVERFLOW, downs: 0 })).toBeUndefined()
 })
 
-test('a queue whose visitors leave before their response serves the newest first, until it is empty', () => {
+test('when clients give up before their response, the queue serves the newest requests first until it is empty', () => {
   const limits = new ConnectionLimits()
   const second = poolWith({ concurrency: 2 }, limits)
   const isLifo = (clientAborts: number, queued: number) => {
@@ -99,7 +99,7 @@ test('a server that has died gets no limit', () => {
   expect(poolWith({})({ responses: 10, retries: 20, downs: 1 })).toBeUndefined()
 })
 
-test('a limit that a former agent has set for a surge does not stay', () => {
+test('a limit that the previous agent set during a surge is lifted', () => {
   expect(poolWith({})({ ...FULL, maxconn: 5 })).toBe(HIGH_MAXCONN)
 })
 
@@ -108,7 +108,7 @@ test("a backend with the user's own maxconn, or without timeout queue, is left a
     expect(poolWith({ concurrency: 2, line })({ ...FULL, maxconn: 7 })).toBeUndefined()
 })
 
-test('a late check is forgotten only while its server gives good responses', () => {
+test('a late health check is excused only while its server returns good responses', () => {
   const commandsFor = (responses: number, errors: number, isCheckLate = true) => {
     const backends = [{ backend: 'web', server: 'slot1', isCheckLate }]
     const servers = [{ responses, errors, backends } as unknown as ServerTraffic]

@@ -4,7 +4,7 @@ import type { Change } from '../plan/change.ts'
 import type { Layout } from '../plan/layout.ts'
 import { Drift } from './drift.ts'
 
-test('a log line recommends muster drain to somebody who has taken a server out of traffic by hand', () => {
+test('the log recommends `muster drain` when someone takes a server out of rotation by hand', () => {
   const logged: string[] = []
   const drift = new Drift({ ...silentLog, warn: (_, sentence) => void logged.push(sentence) })
   const memberInSlot = (subject: string) => (subject === 'web/slot1' ? 'web-1' : undefined)
@@ -22,7 +22,7 @@ test('a log line recommends muster drain to somebody who has taken a server out 
   ])
 })
 
-test('the pauses between restores double up to 30 minutes, and stay so long while somebody goes on changing HAProxy', () => {
+test('the delay between restores doubles up to 30 minutes, and stays there while someone keeps changing HAProxy', () => {
   const drift = new Drift(silentLog)
   const layout = { config: { drift: 'restore' }, memberInSlot: () => undefined } as unknown as Layout
   const change = {

@@ -11,7 +11,7 @@ afterEach(endAll)
 
 const ORDER = { actor: 'operator', causes: [] }
 
-test('apply undoes an edit of the file, as the plan has said, even with `drift: adopt`', async () => {
+test('apply reverts a manual edit of the file as planned, even with `drift: adopt`', async () => {
   const made = await rig({ drift: 'adopt' })
   const balancer = await made.start()
   await balancer.whenIdle()
@@ -32,7 +32,7 @@ test('apply undoes an edit of the file, as the plan has said, even with `drift: 
   expect((await balancer.plan()).method).toBe('nothing')
 })
 
-test('if HAProxy cannot load a new file, our last file is restored, not one that somebody else wrote', async () => {
+test('if HAProxy cannot load a new file, the last file that Muster wrote is restored, not a hand-edited one', async () => {
   let control: HaproxyControl | undefined
   const made = await rig(
     {},

@@ -35,7 +35,7 @@ async function answers(port: number): Promise<boolean> {
   )
 }
 
-test('if HAProxy dies and its file is broken, it starts again with the last good file', async () => {
+test('if HAProxy dies and its configuration file is broken, it restarts with the last good file', async () => {
   const made = await rig()
   const balancer = await serving(made)
   const good = await readFile(made.config.configPath, 'utf8')
@@ -48,7 +48,7 @@ test('if HAProxy dies and its file is broken, it starts again with the last good
   expect((await balancer.plan()).method).toBe('nothing')
 })
 
-test('if HAProxy dies and its file is gone, it starts again', async () => {
+test('if HAProxy dies and its configuration file is missing, it still restarts', async () => {
   const made = await rig()
   const balancer = await serving(made)
   await rm(made.config.configPath)
@@ -56,7 +56,7 @@ test('if HAProxy dies and its file is gone, it starts again', async () => {
   await until(() => answers(made.port))
 })
 
-test('if HAProxy accepts no file, the status shows its error message, and the next valid configuration starts it', async () => {
+test('if HAProxy cannot start with any file, the status shows its error message, and the next valid configuration starts it', async () => {
   const first = await rig()
   const page = join(first.config.runDir, '503.http')
   const path = join(first.config.runDir, 'own.hbs')

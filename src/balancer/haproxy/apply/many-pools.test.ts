@@ -42,7 +42,7 @@ async function start(morePools = {}) {
   return { balancer, config, port, old, next, receipts, setServers, runFullPass }
 }
 
-test('a server is replaced without the other pools, and the full pass then only writes the file', async () => {
+test('a server is replaced without a full pass over all pools, and the next full pass only updates the file', async () => {
   const { balancer, config, port, old, next, receipts, setServers, runFullPass } = await start()
   const file = () => readFileSync(config.configPath, 'utf8')
 
@@ -64,14 +64,14 @@ test('a server is replaced without the other pools, and the full pass then only 
   expect(balancer.status().drifts).toEqual([])
 })
 
-test('an agent that stops before the full pass leaves a file with the new servers', async () => {
+test('an agent that stops before the next full pass still writes the new servers to the file', async () => {
   const { balancer, config, old, next, setServers } = await start()
   await setServers(old, next)
   await balancer.stop({ keepHaproxy: false })
   expect(readFileSync(config.configPath, 'utf8')).toContain(next.ip)
 })
 
-test("a failed member's server is out as soon as another pool has its address", async () => {
+test("a failed member's server is removed as soon as another pool uses its address", async () => {
   const { balancer, old, next, setServers, runFullPass } = await start()
   const failed = { ...next, liveness: 'failed' } as const
   await setServers(old, next)
@@ -81,7 +81,7 @@ test("a failed member's server is out as soon as another pool has its address", 
   expect(balancer.status('web').pools[0]?.servers).toMatchObject([{ name: old.name }])
 })
 
-test('a change by hand is reported also if its pool changes at the same time', async () => {
+test('a manual change is reported as drift even if its pool changes at the same time', async () => {
   const { balancer, config, old, next, setServers } = await start()
   await withSession(socketPaths(config), { clock: systemClock, timeoutMs: 60_000 }, session =>
     session.command('set server web/slot1 weight 9'),
@@ -90,7 +90,7 @@ test('a change by hand is reported also if its pool changes at the same time', a
   expect(balancer.status().drifts).toMatchObject([{ server: `web/${old.name}`, outcome: 'restored' }])
 })
 
-test('fifty drains that ask together share one look at HAProxy, and each gets its own count', async () => {
+test('fifty concurrent drains share one query to HAProxy, and each gets its own request count', async () => {
   // One of these numeric pool names equals the ID of the backend that has the open request.
   const numbered = Object.fromEntries(Array.from({ length: 20 }, (_, index) => [40 + index, {}]))
   const { config, port, old, setServers } = await start(numbered)

@@ -66,7 +66,7 @@ ${text}`
 
 const TIMES = '  mode http\n  timeout connect 1s\n  timeout client 9s\n  timeout server 9s'
 
-test("the user's own servers under a condition (`.if`) are not changed, and new lines for them need a reload", async () => {
+test('static servers inside an `.if` block are left alone, and changing their lines needs a reload', async () => {
   const text = (address: string) => `backend web
 .if version_atleast(2.0)
   server a ${address}
@@ -87,7 +87,7 @@ test("the user's own servers under a condition (`.if`) are not changed, and new 
   })
 })
 
-test('a member under a condition (`.if`) can be drained, and gets traffic again after that', async () => {
+test('a member inside an `.if` block can be drained and returned to rotation without a reload', async () => {
   const { balancer, apply, states } = await own('backend web\n  server x 127.0.21.30:80\n')
   const { server } = await web('127.0.21.38')
   balancer.setServers([server])
@@ -113,7 +113,7 @@ ${line}  server never 127.0.21.39:80
   expect(await balancer.plan()).toMatchObject({ method: 'nothing', commands: [] })
 })
 
-test("changes of `disabled` and `weight` on the lines of the user's own servers are applied", async () => {
+test("changes to `disabled` and `weight` on a static server's line are applied", async () => {
   const text = (words: string) =>
     `backend web\n  server a 127.0.21.31:80${words}\n  server b 127.0.21.32:80\n`
   const { balancer, apply, states } = await own(text(' weight 7'))
@@ -129,7 +129,7 @@ test("changes of `disabled` and `weight` on the lines of the user's own servers 
   }
 })
 
-test('the servers of `ring` and `peers` sections do not belong to a backend, and change only with a reload', async () => {
+test('servers in `ring` and `peers` sections do not belong to a backend, and only change with a reload', async () => {
   const text = (port: number) => `backend web
   server a 127.0.21.31:80
 ring logs
@@ -201,7 +201,7 @@ test('Muster reads the address and the check of every server line as HAProxy doe
   expect(await balancer.plan()).toMatchObject({ method: 'nothing', commands: [] })
 })
 
-test('Muster does not change the weight of a user’s own server if an agent-check sets it', async () => {
+test('Muster does not change the weight of a static server if an agent-check sets it', async () => {
   // Ignore errors, because HAProxy resets the connection.
   const agent = createServer(socket => socket.on('error', () => undefined).end('50%\n'))
   const port = freshPort()
@@ -227,7 +227,7 @@ test('Muster does not change the weight of a user’s own server if an agent-che
   }
 })
 
-test('the key of dynamic cookies changes without a reload if the backend has only one', async () => {
+test('the dynamic cookie key changes without a reload if the backend has only one key', async () => {
   const text = (defaults: string, ...keys: readonly string[]) => `defaults keyed
 ${TIMES}
   dynamic-cookie-key ${defaults}
@@ -244,7 +244,7 @@ ${keys.map(key => `  dynamic-cookie-key ${key}\n`).join('')}  server a 127.0.21.
   expect(await apply(text('d', 'f'))).toMatchObject({ method: 'reload' })
 })
 
-test('the plan warns if the template has no place for members, and the status does when a member joins', async () => {
+test('if the template has no place for members, the plan warns, and the status reports it once a member joins', async () => {
   // As if the user had copied a rendered file to use as a template.
   const { balancer } = await own('backend web\n  server slot1 127.0.0.2:3000 check\n')
   expect((await balancer.plan()).warning).toContain('nowhere to list')

@@ -36,7 +36,7 @@ backend api
 {{/each}}
 `
 
-test('a server of the template is listed once when its host joins, and drains with it; others stay', async () => {
+test('a static server is listed only once when its host joins, and drains with that member while other servers stay', async () => {
   const made = await rig({
     reloadSpacingMs: 1,
     ...settingsOf({ pools: { web: {}, api: {} }, frontends: { www: { bind: ':80', pool: 'web' } } }),
@@ -87,7 +87,7 @@ test('a server of the template is listed once when its host joins, and drains wi
   expect(balancer.status()).toMatchObject({ drifts: [], lacksAccessLog: true })
 })
 
-test('a member with the name of another server in the template gets a name of its own', async () => {
+test('a member with the same name as a static server in the template gets a different name', async () => {
   const made = await rig({ reloadSpacingMs: 1 })
   const { server } = await web('127.0.21.43')
   const path = join(made.config.runDir, 'own.hbs')
@@ -115,7 +115,7 @@ async function balancerWith(lines: string) {
 }
 
 test.for(['server parked ADDRESS check disabled', 'default-server disabled\n  server parked ADDRESS'])(
-  'a server stays off when its host joins, until the template no longer says: %s',
+  'a static server stays disabled when its host joins, until the template no longer says: %s',
   async lines => {
     const [old, parked] = [await web('127.0.21.44'), await web('127.0.21.45')]
     const own = `  server old 127.0.21.44:${old.server.port}\n  ${lines}`
@@ -138,7 +138,7 @@ test.for(['server parked ADDRESS check disabled', 'default-server disabled\n  se
   },
 )
 
-test('members get traffic although they have the names, cookies or fallback names of other servers', async () => {
+test('members get traffic even if their names collide with the names or cookies of static servers', async () => {
   const { made, balancer, servers } = await balancerWith(
     '  server-template node 2 127.0.21.46:1 check\n  server old 127.0.21.46:2 cookie crumb check',
   )
@@ -162,7 +162,7 @@ test('members get traffic although they have the names, cookies or fallback name
   ])
 })
 
-test('a line without a port belongs to the member with its address, and a drain counts its requests', async () => {
+test('a server line without a port belongs to the member at that address, and a drain counts its requests', async () => {
   const { server } = await web('127.0.21.50')
   const { made, balancer, servers } = await balancerWith(
     `  server g1 127.0.21.50 check port ${server.port}\n  server g2 127.0.21.51`,
@@ -181,7 +181,7 @@ test('a line without a port belongs to the member with its address, and a drain 
   await until(() => balancer.status().pools[0]?.staticServers[0]?.state === 'ready')
 })
 
-test('a server on this host needs no check, unless it belongs to a member', async () => {
+test('a static server on the local host needs no health check, unless it belongs to a member', async () => {
   const { server } = await web('127.0.0.1')
   const { balancer } = await balancerWith(`  server certbot 127.0.0.1:${server.port}`)
   const unchecked = () => balancer.status().missingSettings.flatMap(({ servers = [] }) => servers)
@@ -190,7 +190,7 @@ test('a server on this host needs no check, unless it belongs to a member', asyn
   await until(() => unchecked().join() === 'web/certbot')
 })
 
-test('the status says that a member on a backup line only stands by', async () => {
+test('the status explains that a member on a server line with `backup` is only a fallback', async () => {
   const { server } = await web('127.0.21.52')
   const { balancer, servers } = await balancerWith(
     '  server main 127.0.21.53:1\n  default-server backup',

@@ -18,7 +18,7 @@ afterEach(async () => {
 
 const HEAD = '#<PID>          <type>          <reloads>       <uptime>        <version>\n'
 
-test('the serving worker is the one that answers, not a listed one that is still loading its file', () => {
+test('the serving worker is the one that responds, not a listed worker that is still loading its configuration', () => {
   const loading = `${HEAD}20239           master          3 [failed: 0]   0d00h00m01s     3.2.26-1
 # workers
 20252           worker          0               0d00h00m00s     3.2.26-1
@@ -34,13 +34,13 @@ test('the serving worker is the one that answers, not a listed one that is still
   })
 })
 
-test('no worker serves before the first one has loaded its file', () => {
+test('there is no serving worker until the first worker has loaded its configuration', () => {
   const text = `${HEAD}20239           master          0 [failed: 0]   0d00h00m01s     2.6.12\n# workers\n# programs\n`
   const processes = parseProcesses(text, "Can't find the target PID matching the prefix '@1'\n")
   expect(processes).toMatchObject({ masterPid: 20_239, workerPid: undefined, oldWorkerPids: [] })
 })
 
-test('a failed reload is reported at once, the old worker serves, and the next reload succeeds', async () => {
+test('a failed reload is reported immediately, the old worker keeps serving, and the next reload succeeds', async () => {
   const { socket, configPath, text } = await startHaproxy()
   const look = () => showProcesses(socket, systemClock)
   const { workerPid: first } = await look()
@@ -56,7 +56,7 @@ test('a failed reload is reported at once, the old worker serves, and the next r
   expect((await look()).workerPid).toBe(second)
 })
 
-test('an ended worker is reported at once, also if HAProxy keeps the connection open', async () => {
+test('a query to a worker that has exited returns immediately, even if HAProxy keeps the connection open', async () => {
   const { socket } = await startHaproxy()
   const response = await askMaster(socket, '@!99999999 show stat', {
     timeoutMs: 5_000,

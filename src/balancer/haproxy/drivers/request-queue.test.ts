@@ -108,7 +108,7 @@ const IP = '127.0.182.3' // This file uses its own IP address, because two test 
 const QUICK_CHECK = { http: '/up', interval: '100ms', timeout: '10s' }
 
 test.each(['slots', 'named'] as const)(
-  'what waits is delivered exactly once when the server is back: template %s',
+  'waiting requests are delivered exactly once when the server comes back (%s template)',
   async template => {
     const port = freshPort()
     const pools = poolsOf({
@@ -160,7 +160,7 @@ test.each(['slots', 'named'] as const)(
   },
 )
 
-test("a waiting request finds its server also if a user's template gives a frontend the name of the pool", async () => {
+test('a waiting request reaches its server even if a custom template has a frontend with the same name as the pool', async () => {
   const port = freshPort()
   const { config, start } = await rig({
     frontends: frontendsOf({ www: { bind: `${IP}:${port}`, pool: 'web' } }),
@@ -192,7 +192,7 @@ test('a new server in a free slot gets the waiting requests without a reload', a
 })
 
 test.each(['slots', 'named'] as const)(
-  'a GET meets no more than one kept connection that breaks under it, however many there are: template %s',
+  'a GET hits at most one broken keep-alive connection, however many are broken (%s template)',
   async template => {
     const port = freshPort()
     const { start } = await rig({
@@ -228,7 +228,7 @@ test.each(['slots', 'named'] as const)(
   },
 )
 
-test('a thousand waiting requests are each served once, and one more gets a 503 at once', async () => {
+test('a thousand waiting requests are each served once, and a request beyond that limit immediately gets a 503', async () => {
   const port = freshPort()
   const longHold = { hold: { time: '5m', requests: 1_000 }, timeouts: { server: '10m' } }
   const frontends = frontendsOf({ www: { bind: `${IP}:${port}`, pool: 'web' } })
@@ -250,7 +250,7 @@ test('a thousand waiting requests are each served once, and one more gets a 503 
   expect(new Set(executed).size).toBe(1_000)
 })
 
-test('a request over the time or number limit gets a 503 with Retry-After and keeps its cookie', async () => {
+test('a request that exceeds the hold time or the queue size gets a 503 with Retry-After, and keeps its cookie', async () => {
   const port = freshPort()
   const pools = poolsOf({ web: { sticky: 'cookie', hold: { time: '5000ms', requests: 2 } } })
   const { start } = await rig({
@@ -275,7 +275,7 @@ test('a request over the time or number limit gets a 503 with Retry-After and ke
 })
 
 test.each(['slots', 'named'] as const)(
-  'the queue is nobody: template %s, also for the next agent, and for a member of its name',
+  'the queue is not listed as a server, even after a handover or if a member has the same name (%s template)',
   async template => {
     const port = freshPort()
     const { start } = await rig({
@@ -307,7 +307,7 @@ test.each(['slots', 'named'] as const)(
   },
 )
 
-test('many requests go on waiting while the agent is replaced, and each runs once', async () => {
+test('hundreds of requests keep waiting during a handover, and each is executed once', async () => {
   const port = freshPort()
   const { start } = await rig({
     max_connections: 2_000,
@@ -331,7 +331,7 @@ test('many requests go on waiting while the agent is replaced, and each runs onc
   expect([executed.length, new Set(executed).size]).toEqual([802, 802])
 })
 
-test('if neither an agent nor a server comes, requests get a 503', async () => {
+test('requests get a 503 if neither an agent nor a server becomes available', async () => {
   const port = freshPort()
   const { start } = await rig({
     frontends: frontendsOf({ www: { bind: `${IP}:${port}`, pool: 'web' } }),
@@ -384,7 +384,7 @@ test.each([
   ['named', 'closed', 'another', 1],
   ['named', 'withdrawn', 'same', 2],
 ] as const)(
-  'no request that waits in an old worker is lost: %s, first %s, back at %s address, %i applied',
+  'no request that waits in an old worker is lost (%s template, server %s, back at %s address, %i changes applied)',
   async (template, end, back, applied) => {
     const port = freshPort()
     const web = { ...LONG_TIMEOUTS, check: QUICK_CHECK }
@@ -500,7 +500,7 @@ test('a request that waits in a renamed pool reaches a server of the new pool', 
   expect(await waiting).toMatchObject({ status: 200 })
 })
 
-test('HAProxy is polled only while requests wait, and they go on waiting if it does not answer', async () => {
+test('HAProxy is polled only while requests are waiting, and they keep waiting if HAProxy does not respond', async () => {
   let asked = 0
   let isServed = false
   const { queue, pool } = await queueFor(async () => {
@@ -560,7 +560,7 @@ test('a forwarded request and its response are unchanged, except for hop-by-hop 
   )
 })
 
-test('if a server takes a request and does not answer, a GET is retried once, a POST never', async () => {
+test('if a server accepts a request but closes without responding, a GET is retried once, and a POST is never retried', async () => {
   const silent = await ledgerServer('127.0.196.34', response => void response.destroy())
   const good = await ledgerServer('127.0.196.35')
   const addressOf = ({ server }: typeof good) => `${server.ip}:${server.port}`
@@ -580,7 +580,7 @@ test('if a server takes a request and does not answer, a GET is retried once, a 
   expect(good.executed).toEqual(['POST /c 1'])
 })
 
-test("a silent server gives a 504, and a server's 425 becomes a 503", async () => {
+test('a server that does not respond in time causes a 504, and a 425 from a server becomes a 503', async () => {
   let open = 0
   const silent = await ledgerServer('127.0.196.37', response => {
     open++
@@ -604,7 +604,7 @@ test("a silent server gives a 504, and a server's 425 becomes a 503", async () =
   expect(early.executed).toEqual(['POST /c 0'])
 })
 
-test('requests of the current worker return to it, and those that cannot be forwarded get a 503', async () => {
+test('requests from the current worker are handed back to it, and requests that cannot be forwarded get a 503', async () => {
   const { from } = await passing(() => ['127.0.196.39:9'])
   expect(await from({ headers: { 'x-muster-queue': '7' } })).toMatchObject({ status: 425 })
   expect(await from({ headers: { upgrade: 'websocket', connection: 'upgrade' } })).toMatchObject({
@@ -640,7 +640,7 @@ test("clients get the application's cookies, but not HAProxy's cookie for the qu
   expect(without).toMatchObject({ status: 200, cookies: [] })
 })
 
-test("the worker's pid and the serving addresses are found in HAProxy's responses", () => {
+test("the worker's PID and the addresses of the serving servers are parsed from HAProxy's responses", () => {
   expect(workerOf('Name: HAProxy\nPid: 12\nUptime: 0d\nUptime_sec: 3\n')).toEqual({
     pid: 12,
     ageMs: 3_000,

@@ -12,7 +12,7 @@ import { poolsOf } from '../../../../test/support/balancer-settings.ts'
 
 afterEach(endAll)
 
-test('the agent says so if HAProxy drops lines of the access log', async () => {
+test('the agent logs a warning if HAProxy drops access log lines', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'dropped-'))
   const accessLog = join(directory, 'pipe') // Nothing reads from this pipe, so it is full after 64 KiB.
   execFileSync('mkfifo', [accessLog])

@@ -41,17 +41,17 @@ const PROMPT = '\n> '
 const isGreeting = (line: string) => line === 'prompt' || line.startsWith('set severity')
 const open = (timeoutMs = 60_000) => openRuntimeSession(path, { timeoutMs, clock: systemClock })
 
-test('if a socket is gone, the error has its path', async () => {
+test('if the socket does not exist, the error includes its path', async () => {
   await expect(open()).rejects.toThrow(RuntimeSocketError)
   await expect(open()).rejects.toThrow(path)
 })
 
-test('a command fails after its timeout if HAProxy does not answer', async () => {
+test('a command times out if HAProxy does not respond', async () => {
   await haproxy((line, socket) => void (line === 'prompt' && socket.write(PROMPT)))
   await expect(open(200)).rejects.toThrow('no response within 200 ms')
 })
 
-test('a reply counts if it has arrived while the agent was stalled', async () => {
+test('a reply that arrived while the agent was stalled does not cause a timeout', async () => {
   const clock = new VirtualClock()
   await haproxy((line, socket) => {
     socket.write(`reply${PROMPT}`)
@@ -100,7 +100,7 @@ test('each command gets its own reply, even if replies arrive in pieces', async 
   session.close()
 })
 
-test('a line that HAProxy could take for two commands is never sent', async () => {
+test('a line that HAProxy could interpret as two commands is never sent', async () => {
   const seen: string[] = []
   await haproxy((line, socket) => {
     seen.push(line)

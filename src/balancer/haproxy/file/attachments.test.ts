@@ -85,7 +85,7 @@ test('a very large map causes a reload only if it has changed', async () => {
   expect((await look(path, true)).reasons).toEqual([`${path}: changed`])
 })
 
-test('a map with the same key twice is compared as a whole', async () => {
+test('a map with a duplicate key is compared as a whole, so changing it needs a reload', async () => {
   const path = join(directory, 'sites.map')
   await writeFile(path, 'a 1\n')
   const { look } = surroundings(new Map([[path, 'a 1\n']]))
@@ -94,7 +94,7 @@ test('a map with the same key twice is compared as a whole', async () => {
   expect((await look(path, true)).reasons).toEqual([`${path}: changed`])
 })
 
-test("a map entry or path that could end a command is never sent to HAProxy's socket", async () => {
+test("a map entry or path that could inject a command is never sent to HAProxy's socket", async () => {
   for (const line of ['a x<<', 'a<< x', 'a x<<%', 'a;b c', 'a b\\'])
     expect(parseEntries('map', line)).toBeUndefined()
   const odd = join(directory, 'a;b.map')
@@ -132,7 +132,7 @@ test('a certificate in a directory is replaced without a reload', async () => {
   expect((await balancer.plan()).method).toBe('nothing')
 })
 
-test('HAProxy gets a new certificate chain even if the chain changed while no agent ran', async () => {
+test('HAProxy gets a new certificate chain even if the chain changed while no agent was running', async () => {
   const made = await rig()
   const own = dirname(made.config.configPath)
   const [template, pem] = [join(own, 't.hbs'), join(own, 'site.pem')]
@@ -169,7 +169,7 @@ test('HAProxy gets a new certificate chain even if the chain changed while no ag
   expect(chainOf(made.port)).toEqual([leaf, first].map(bodyOf))
 })
 
-test('changed CA files and client certificates are noticed, also under ca-base and crt-base', async () => {
+test('changes to CA files and client certificates are detected, including those under ca-base and crt-base', async () => {
   const made = await rig()
   const own = dirname(made.config.configPath)
   const template = join(own, 't.hbs')

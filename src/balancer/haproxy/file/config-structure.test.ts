@@ -105,7 +105,7 @@ test('HAProxy accepts every file that has the same structure as an accepted file
   expect(same).toBeGreaterThan(0)
 })
 
-test('a file has the same structure only if spaces, tabs, needless quotes or CR LF line ends differ', () => {
+test('two files have the same structure only if they differ just in spaces, tabs, redundant quotes or CR LF line endings', () => {
   for (const space of ['\u00A0', '\u2028', '\uFEFF', '\u3000', '\v', '\r'])
     expect(isSame(GOOD.replace('  default_backend', `${space} default_backend`))).toBe(false)
   expect(isSame(`\uFEFF${GOOD}`)).toBe(false)
@@ -117,7 +117,7 @@ test('a file has the same structure only if spaces, tabs, needless quotes or CR 
   expect(isSame(GOOD.replaceAll('\n  ', '\r\n\t').replace('balance', '"balance"'))).toBe(true)
 })
 
-test('a server is disabled in the file only where HAProxy splits the line into the same words', () => {
+test('a server line is disabled only if HAProxy would also parse it as a server line', () => {
   expect(withDisabledServers('backend web\n\tserver a 10.0.0.1:80\tcheck\r\n', ['web/a'])).toBe(
     'backend web\n\tserver a 10.0.0.1:80 disabled\tcheck\r\n',
   )
@@ -126,7 +126,7 @@ test('a server is disabled in the file only where HAProxy splits the line into t
   )
 })
 
-test('the reason for a reload names the setting that has changed, with its old and new value', () => {
+test('the reason for a reload names the setting that changed, with its old and new values', () => {
   const reasons = (before: string, after: string) =>
     structuralDifferences(
       parseStructure(`backend web\n${before}`),
@@ -152,7 +152,7 @@ test('the reason for a reload names the setting that has changed, with its old a
   ])
 })
 
-test('a change of a cookie key under a condition, or of one of two keys, needs a reload', () => {
+test('changing a cookie key needs a reload if the key is inside an `.if` block, or is one of two keys', () => {
   const keys = (lines: string) => {
     const file = (key: string) => parseStructure(`backend web\n${lines.replaceAll('KEY', key)}`)
     return structuralDifferences(file('a'), file('b')).length
@@ -164,7 +164,7 @@ test('a change of a cookie key under a condition, or of one of two keys, needs a
   expect(keys('defaults\ndynamic-cookie-key KEY')).toBe(1)
 })
 
-test('the lines above a server line decide whether the server is checked', () => {
+test('the lines above a server line determine whether the server has a health check', () => {
   const servers = (text: string) => parseStructure(text).flatMap(section => section.servers)
   const line = '  server a 10.0.0.1:80\n'
   expect(servers(`backend web\n${line}`)).toMatchObject([{ checked: false, agentChecked: false }])
@@ -179,7 +179,7 @@ test('the lines above a server line decide whether the server is checked', () =>
   expect(servers(`backend web\n.if 1\n.endif\n${line}`)).toMatchObject([{ name: 'a', checked: false }])
 })
 
-test('a server is disabled only in its own backend, not in a section below with the same server name', () => {
+test('a server is disabled only in its own backend, not in a later section that has a server of the same name', () => {
   const file = (words: string) =>
     `backend web\n  server a 10.0.0.1:80${words}\npeers p\n  server a 10.0.0.1:80\n`
   expect(withDisabledServers(file(''), ['web/a'])).toBe(file(' disabled'))

@@ -18,7 +18,7 @@ test.each([
   ['a.org', DAY_MS, 'a.org', 2 * DAY_MS, 'own'],
   ['a.org', -2 * DAY_MS, 'a.org', -DAY_MS, 'own'],
 ])(
-  'with an own certificate for %s (%i ms left) and an ordered one for %s (%i ms left), HAProxy gets the %s one',
+  'with the user\'s certificate for %s (%i ms left) and an ordered one for %s (%i ms left), HAProxy gets the "%s" one',
   (ownDomain, ownEndMs, orderedDomain, orderedEndMs, expected) => {
     const own = certificate(ownDomain, ownEndMs)
     const ordered = certificate(orderedDomain, orderedEndMs)

@@ -9,7 +9,7 @@ const site = (mode: string, server: string) =>
 
 const CONFIG = { runDir: '/run/muster' }
 
-test('the advice for an HTTP configuration names missing settings and servers without a check', () => {
+test('the advice for an HTTP configuration lists missing settings, and servers without a health check', () => {
   expect(
     missingSettings(site('http', ''), CONFIG).map(({ setting, servers }) => [
       setting.split(' ', 2).join(' '),
@@ -28,7 +28,7 @@ test('there is no HTTP advice for TCP backends, and no advice for servers with `
   expect(missingSettings(site('tcp', 'no-check'), CONFIG)).toEqual([])
 })
 
-test("HAProxy's file tells which response a check expects, and whether requests can wait", () => {
+test("the response that a health check expects, and whether requests can be queued, are read from HAProxy's configuration", () => {
   const file = parseStructure(
     'defaults\n  option tcp-check\n  tcp-check expect string role:master\nfrontend web\nbackend web from x\n  server muster_queue unix@/run/web.sock backup\n',
   )
@@ -41,7 +41,7 @@ test("HAProxy's file tells which response a check expects, and whether requests 
   )
 })
 
-test('the advice for a template says what to write if HAProxy cannot reach the socket where requests wait', () => {
+test("the advice for a template says what to change if HAProxy cannot reach the request queue's socket", () => {
   const adviceFor = (global: string) => {
     const file = `global\n  ${global}\nbackend web\n  server muster_queue unix@/run/muster/haproxy/queue.web.sock backup\n`
     return missingSettings(parseStructure(file), CONFIG).map(({ setting }) => setting)

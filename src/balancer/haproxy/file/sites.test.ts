@@ -97,7 +97,7 @@ async function serverIn(pool: string, ip: string): Promise<WantedServer> {
   return { ...server, pool }
 }
 
-test('the first route that fits host and path chooses the pool; without one the response is 503', async () => {
+test('the first route that matches the host and path selects the pool, and without any pool the response is 503', async () => {
   const [api, shop, rest] = await Promise.all([
     serverIn('api', '127.0.182.11'),
     serverIn('shop', '127.0.182.12'),
@@ -127,7 +127,7 @@ test('the first route that fits host and path chooses the pool; without one the 
   expect(balancer.status()).toMatchObject({ reloads: 0, problem: undefined, missingSettings: [] })
 })
 
-test('no other spelling of a protected path reaches the pool for the other paths', async () => {
+test("a path's protections cannot be bypassed by spelling the path differently", async () => {
   const servers = await Promise.all([
     serverIn('admin', '127.0.182.11'),
     serverIn('login', '127.0.182.12'),
@@ -157,7 +157,7 @@ test('no other spelling of a protected path reaches the pool for the other paths
     expect((await ask(port, { path })).status, path).toBe(200)
 })
 
-test("in a queue that never gets empty, a visitor's later requests do not overtake his earlier ones for ever", async () => {
+test("in a queue that never empties, a client's later requests cannot overtake their earlier requests indefinitely", async () => {
   let answered = 0
   const { server } = await web('127.0.182.11', freshPort(), (_, response) =>
     setTimeout(() => response.end(String(answered++)), 20),
@@ -210,7 +210,7 @@ function certificateFor(name: string): string {
   return both
 }
 
-test('each host name gets its certificate, and a request without TLS is redirected', async () => {
+test('each domain gets its own certificate, and a request without TLS is redirected to HTTPS', async () => {
   const server = await serverIn('web', '127.0.182.14')
   const [port, secure] = [freshPort(), freshPort()]
   const certificates = [certificateFor('a.example.org'), certificateFor('b.example.org')]
@@ -249,7 +249,7 @@ test('each host name gets its certificate, and a request without TLS is redirect
   }
 })
 
-test("a TCP pool forwards bytes and sends the client's address by the PROXY protocol", async () => {
+test("a TCP pool forwards bytes, and passes on the client's address with the PROXY protocol", async () => {
   const backend = createServer(socket => {
     let heard = ''
     socket.on('data', chunk => {
@@ -294,7 +294,7 @@ test("a TCP pool forwards bytes and sends the client's address by the PROXY prot
   expect(heard).toBe('heard PROXY TCP4 203.0.113.9 203.0.113.1 5555 80\r\nhello')
 })
 
-test("a line of the user for X-Forwarded-Proto replaces Muster's, for example behind a CDN", async () => {
+test("an extra line that sets X-Forwarded-Proto overrides Muster's value, for example behind a CDN", async () => {
   const { server, http } = await web('127.0.182.15')
   http.removeAllListeners('request')
   http.on('request', ({ headers }, response) => response.end(headers['x-forwarded-proto']))
@@ -311,7 +311,7 @@ test("a line of the user for X-Forwarded-Proto replaces Muster's, for example be
   expect((await ask(port)).body).toBe('https')
 })
 
-test('with server_tls, only servers with a certificate of a trusted CA get requests', async () => {
+test('with server_tls, only servers with a certificate from a trusted CA get requests', async () => {
   const [own, foreign] = [certificateFor('web.internal'), certificateFor('web.internal')]
   const pem = readFileSync(own)
   const http = createHttps({ cert: pem, key: pem }, (asked, response) =>
@@ -354,7 +354,7 @@ test('with server_tls, only servers with a certificate of a trusted CA get reque
   expect(await ask(bad)).toMatchObject({ status: 503 })
 })
 
-test('two balancers give a server the same cookie, even if it is in different slots', async () => {
+test('two load balancers give a server the same cookie, even if it is in different slots', async () => {
   const servers = await Promise.all([16, 17, 18].map(last => serverIn('web', `127.0.182.${last}`)))
   const cookiesOf = async (order: readonly WantedServer[]) => {
     const port = freshPort()
@@ -400,7 +400,7 @@ async function remembered(runDir: string): Promise<number> {
   return Number(/used:(\d+)/.exec(table)?.[1])
 }
 
-test('clients with the same header stay on their server through joins and a reload', async () => {
+test('clients with the same header stay on their server when another server joins, and after a reload', async () => {
   const servers = await Promise.all([19, 20, 21].map(last => serverIn('web', `127.0.182.${last}`)))
   const port = freshPort()
   const frontends = frontendsOf({ www: { bind: `${SITE}:${port}`, pool: 'web' } })

@@ -20,7 +20,7 @@ function server(name: string, ip: string, port = 3000): TemplateServer {
 const web1 = server('web-1', '10.0.0.1')
 const web2 = server('web-2', '10.0.0.2')
 
-test('a simple template from before Muster still works', async () => {
+test('a simple template that predates Muster still works', async () => {
   const render = await compileTemplate(
     '{{#each addresses}}server {{ host }} {{ ip }}:3000 check\n{{/each}}',
     'classic.hbs',
@@ -31,14 +31,14 @@ test('a simple template from before Muster still works', async () => {
   )
 })
 
-test('the error for a template of consul-template says how a loop is written here', async () => {
+test("a consul-template template is refused with an error that shows Muster's loop syntax", async () => {
   for (const source of ['{{range service "web"}} {{.Node}} {{end}}', '{{ .Address }}', '{{- end }}'])
     await expect(compileTemplate(`global\n${source}`, 'my.ctmpl', config)).rejects.toThrow(
       /^my\.ctmpl:2: this is a Go template.*\{\{#each addresses\}\}/,
     )
 })
 
-test('an unknown name in a template is an error with file and line, in blocks as well', async () => {
+test('an unknown name in a template, even inside a block, causes an error with the file and line', async () => {
   const refusal = (source: string) =>
     compileTemplate(source, 'my.hbs', config).then(
       () => 'compiled',
@@ -84,7 +84,7 @@ test('the order of the servers does not change the file, and nothing is escaped'
   expect(text.endsWith('<&"\'>\n')).toBe(true)
 })
 
-test('two endpoints of one member have two names', () => {
+test('two endpoints of the same member get different server names', () => {
   const data = templateData(config, [web1, server('web-1', '10.0.0.1', 3001)], new Map(), 1)
   expect(data.pools[0]?.servers.map(({ server: name }) => name)).toEqual(['web-1', 'web-1:3001'])
 })
@@ -105,7 +105,7 @@ test('each address of a frontend has its own bind line and parameters', async ()
   ).toHaveLength(2)
 })
 
-test('`addresses` has each address of the configured pools once, with a unique name', () => {
+test('`addresses` lists each address in the configured pools once, with a unique name', () => {
   const api = { ...server('web-1', '10.0.0.1', 14_000), pool: 'api' }
   const servers = [api, server('web-1', '10.0.0.1', 13_000), server('web-1', '10.0.0.1', 13_001), web2]
   expect(templateData(config, servers, new Map(), 1)).toMatchObject({
@@ -118,7 +118,7 @@ test('`addresses` has each address of the configured pools once, with a unique n
   })
 })
 
-test("`data` has the user's own values; an unknown name in it is an error with its line", async () => {
+test("`data` contains the user's own values, and an unknown name in it causes an error with the line number", async () => {
   const data = {
     region: 'north',
     sites: [{ host: 'a' }, { host: 'b', port: 1 }],
@@ -136,7 +136,7 @@ test("`data` has the user's own values; an unknown name in it is an error with i
   )
 })
 
-test('a template finds every setting of a pool under its name in muster.yaml', async () => {
+test('a template can read every pool setting under the name that it has in the configuration', async () => {
   const pools = poolsOf({
     web: { slow_start: '5s', timeouts: { queue: '7s' }, sticky: { header: 'X-User' } },
     api: {},
@@ -152,7 +152,7 @@ test('a template finds every setting of a pool under its name in muster.yaml', a
   ).rejects.toThrow('my.hbs:1: the data has no settings.slow_strat here')
 })
 
-test('a template that renders no bind line is refused, because HAProxy would close every site', async () => {
+test('a template that renders no bind line is refused, because HAProxy would stop serving every site', async () => {
   const outcome = async (source: string) => {
     const render = requireBindLine(await compileTemplate(source, 'my.hbs', config), 'my.hbs')
     try {
@@ -180,7 +180,7 @@ test('a template that renders no bind line is refused, because HAProxy would clo
   expect(await outcome('listen x\n\tbind :80\n')).toContain('listen x')
 })
 
-test('a template is refused if its bind lines depend on conditions and one case has none', async () => {
+test('a template is refused if its bind lines depend on conditions, and some branch has no bind line', async () => {
   const outcome = async (lines: string) => {
     const source = lines.replaceAll(';', '\n')
     const render = requireBindLine(await compileTemplate(source, 'my.hbs', config), 'my.hbs')
@@ -205,12 +205,12 @@ test('a template is refused if its bind lines depend on conditions and one case 
     expect(await outcome(fine)).toBe(`${fine};`)
 })
 
-test('a byte order mark before a template is removed, because HAProxy refuses it', async () => {
+test('a byte order mark at the start of a template is removed, because HAProxy refuses it', async () => {
   const render = await compileTemplate('\uFEFFlisten x\n', 'my.hbs', config)
   expect(render(templateData(config, [], new Map(), 1000))).toBe('listen x\n')
 })
 
-test('a template that is loaded again gives the same file, and is checked against the new configuration', async () => {
+test('a reloaded template renders the same file, and is checked against the new configuration', async () => {
   const source = '{{#if data.color}}\n  {{data.color}}{{"literal"}}\n{{/if}}\n'
   const [colored, other] = [
     { ...config, data: { color: 'red' } },
@@ -223,13 +223,13 @@ test('a template that is loaded again gives the same file, and is checked agains
   await expect(compileTemplate(source, 'own.hbs', other)).rejects.toThrow('the data has no data.color')
 })
 
-test('with leastconn, servers have a maxconn, so that HAProxy 3.2 leaves no request in its queue', async () => {
+test('with leastconn, servers get a maxconn, so that HAProxy 3.2 does not leave requests stuck in its queue', async () => {
   const render = await compileTemplate(BUILT_IN_TEMPLATES.named, 'named', config)
   const text = render(templateData(config, [web1], new Map(), 1000))
   expect(text.match(/version_atleast\(3\.2\)\n +default-server maxconn \d+/g)).toHaveLength(2)
 })
 
-test('with slow_start, which would lower that maxconn, HAProxy 3.2 does not use leastconn', async () => {
+test("with slow_start, which would lower the servers' maxconn, HAProxy 3.2 uses random(2) instead of leastconn", async () => {
   const slow = { ...config, ...settingsOf({ pools: { web: { slow_start: '5s' } } }) }
   const render = await compileTemplate(BUILT_IN_TEMPLATES.named, 'named', slow)
   const text = render(templateData(slow, [web1], new Map(), 1000))

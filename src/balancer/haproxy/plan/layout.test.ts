@@ -38,7 +38,7 @@ const change = fc.record({
   all: fc.boolean(),
 })
 
-test('a member can announce a pool that has the name of a method', async () => {
+test('a member can announce a pool that is named after an Object method, such as "constructor"', async () => {
   const layout = new Layout(
     config,
     await compileTemplate(BUILT_IN_TEMPLATES.slots, 'slots', config),
@@ -48,14 +48,14 @@ test('a member can announce a pool that has the name of a method', async () => {
   expect(strange).toBe(own)
 })
 
-test('a pool and a frontend can have the name of a method', async () => {
+test('a pool and a frontend can be named after Object methods, such as "toString"', async () => {
   const frontends = { toString: { bind: ':80', pool: 'constructor' } }
   const strange = { ...config, ...settingsOf({ frontends, pools: { constructor: {} } }) }
   const render = await compileTemplate(BUILT_IN_TEMPLATES.slots, 'slots', strange)
   expect(new Layout(strange, render, 4_096).renderFile([]).text).toContain('backend constructor')
 })
 
-test('the same servers in the same slots always give the same file, whatever files were made before', {
+test('the same servers in the same slots always render the same file, regardless of earlier renders', {
   tags: 'slow',
 }, async () => {
   const render = await compileTemplate(BUILT_IN_TEMPLATES.slots, 'slots', config)

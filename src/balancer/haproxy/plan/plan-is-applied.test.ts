@@ -144,13 +144,13 @@ function randomServers(random: Random, { servers }: World): WantedServer[] {
 }
 
 test(
-  'a plan equals what is applied, byte for byte, for 20 random pairs of configurations',
+  'a plan matches what is applied, byte for byte, for 20 random pairs of configurations',
   { timeout: 600_000 },
   () => comparePlans(20),
 )
 
 test(
-  'a plan equals what is applied, byte for byte, for random pairs until each of the four methods was used',
+  'a plan matches what is applied, byte for byte, for random pairs until all four methods have been used',
   { tags: 'slow' },
   () => comparePlans(500),
 )

@@ -43,7 +43,7 @@ function apply(
   }
 }
 
-test('the commands of a plan lead to the wanted state, and the next plan is empty', () => {
+test("a plan's commands produce the desired state, and the next plan is empty", () => {
   fc.assert(
     fc.property(fc.dictionary(name, fc.tuple(live, wanted), { maxKeys: 4 }), pairs => {
       const servers = new Map(Object.entries(pairs).map(([key, [server]]) => [key, server]))
@@ -62,7 +62,7 @@ test('the commands of a plan lead to the wanted state, and the next plan is empt
   )
 })
 
-test('a plan takes servers out of traffic before the file is written, and lets others in after that', () => {
+test('a plan takes servers out of rotation before the file is written, and puts others into rotation afterwards', () => {
   const servers = new Map<string, LiveServer>([
     ['web/slot1', { ip: '10.0.0.1', port: 80, weight: 1, admin: 'ready' }],
     ['web/slot2', { ip: '127.0.0.1', port: 1, weight: 1, admin: 'maint' }],
@@ -85,7 +85,7 @@ test('a plan takes servers out of traffic before the file is written, and lets o
   ])
 })
 
-test('a plan says why a reload is needed, and changed comments, spaces or quotes need none', () => {
+test('a plan says why a reload is needed, and changes to comments, spaces or quotes do not need a reload', () => {
   const before = parseStructure(
     'frontend www\n  bind :80\nbackend web\n balance leastconn\n server a 10.0.0.1:80 check\n',
   )
@@ -123,7 +123,7 @@ test('the parser accepts any text', () => {
   fc.assert(fc.property(fc.string(), text => void parseStructure(`backend x\n${text}`)))
 })
 
-test('a server that is known to be down stays out of traffic after a reload that renames it', () => {
+test('a server that is known to be down stays out of rotation after a reload that renames it', () => {
   const file = (names: readonly string[]) =>
     parseStructure(
       `backend web\n${names.map((name, at) => `  server ${name} 10.0.0.${at + 1}:80 check\n`).join('')}`,
@@ -154,7 +154,7 @@ test('a server that is known to be down stays out of traffic after a reload that
   expect(serversToDisableInFile(running, wanted('drain')), 'nobody else is left').toEqual([])
 })
 
-test('a server that gets another name by a reload keeps its traffic until then', () => {
+test('a server that a reload will rename keeps its traffic until the reload', () => {
   const ready = { weight: 1, admin: 'ready', maxconn: undefined } as const
   const [first, second] = [
     { ip: '10.0.0.1', port: 3001 },

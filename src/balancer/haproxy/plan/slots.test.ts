@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { SlotMap } from './layout.ts'
 
-test('a server keeps its slot, and gets it again when it returns, unless another server has taken it', () => {
+test('a server keeps its slot, and gets the same slot back when it returns, unless another server has taken it', () => {
   const slots = new SlotMap(3)
   const assign = (endpoint: string) => {
     slots.assign(endpoint)
@@ -44,7 +44,7 @@ test('two servers never share a slot', () => {
   )
 })
 
-test('a pool of 5,000 servers has room for the surge of a rollout, and not much more', () => {
+test("a pool of 5,000 servers has enough spare slots for a rollout's surge, but not many more", () => {
   const slots = new SlotMap(20)
   const fill = (count: number) => {
     for (let n = 0; n < count; n++) slots.assign(`s${n}`)

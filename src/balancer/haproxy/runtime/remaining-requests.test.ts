@@ -18,7 +18,7 @@ const SESS = `0x561af40578d0: proto=tcpv4 src=127.0.0.1:42326 fe=f be=web srv=sl
 garbage be=web srv=slot1 age=99d
 `
 
-test('the requests on an address are counted on all servers that have it, even in maintenance', () => {
+test("an address's requests are counted across all servers with that address, including those in maintenance", () => {
   const found = remainingRequests({ states: STATES, stat: STAT, sess: SESS }, [
     '10.0.0.7:3000',
     '10.0.0.9:3000',
@@ -39,7 +39,7 @@ test('the requests on an address are counted on all servers that have it, even i
   expect([...found.keys()]).not.toContain('10.0.0.8:3000')
 })
 
-test('a server that never had a request has no time of its last request', () => {
+test('a server that never received a request has no last request time', () => {
   const found = remainingRequests({ states: STATES, stat: STAT }, ['10.0.0.8:3000']).get(
     '10.0.0.8:3000',
   )
@@ -56,7 +56,7 @@ test("the ages of sessions are read in all of HAProxy's units", () => {
   expect(['', 's', '-1s', '1e9s', '1x', '99999999s'].map(ageOf)).toEqual(Array.from({ length: 6 }))
 })
 
-test('the requests of two workers are added, and the oldest and the latest request of both count', () => {
+test('the requests of two workers are summed, keeping the oldest and the most recent request of either worker', () => {
   const [x, y] = [new Map([['x', 1]]), new Map([['y', 2]])]
   const a = {
     sessions: 1,

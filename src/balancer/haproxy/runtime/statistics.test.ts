@@ -36,7 +36,7 @@ function row(cells: Readonly<Record<string, string>>): string {
 
 const csv = (...rows: string[]) => [`# ${COLUMNS.join(',')},`, ...rows, ''].join('\n')
 
-test('the statistics of a server that is down show its last check and its number of failures', () => {
+test('the statistics of a server that is down show its last health check and its number of failures', () => {
   const text = csv(
     row({ pxname: 'web', svname: 'BACKEND', type: '1', status: 'UP' }),
     row({
@@ -69,13 +69,13 @@ test('the statistics of a server that is down show its last check and its number
   ])
 })
 
-test('a result that HAProxy has from the traffic, and not from a check, has no duration', () => {
+test('a check result that HAProxy derived from live traffic has no duration', () => {
   const server = { pxname: 'web', svname: 'slot1', type: '2', check_status: 'HANA' }
   const text = csv(row({ ...server, check_duration: '18446744073709551615' }))
   expect(parseStatistics(text)).toMatchObject([{ check: { status: 'HANA', tookMs: undefined } }])
 })
 
-test('text that is not `show stat` gives no servers, and missing columns are empty', () => {
+test("text that isn't `show stat` output yields no server data, and missing columns are treated as empty", () => {
   for (const text of [
     '',
     '\n',
@@ -100,7 +100,7 @@ test.each([
     'rq[f=840000h,i=0,an=8000h,ax=] rp[f=80000000h,i=0,an=1400000h,ax=] scf=[8,400h,fd=19,rex=58s,wex=]',
   ],
 ])(
-  'the sessions of HAProxy %s tell an unfinished upload from a request that waits',
+  'an unfinished upload can be distinguished from a waiting request in the session list of HAProxy %s',
   (_, sent, unfinished) => {
     const found = parseLongSessions(
       `0x1: be=web srv=a ts=00 ${sent}\n0x2: be=web srv=b ts=00 ${unfinished}\n`,

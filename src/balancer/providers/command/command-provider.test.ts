@@ -16,7 +16,7 @@ test.each([
   ['yes', 'it printed more than 4 MiB'],
   ['sleep 600', 'its timeout'],
   [`sleep 600 & ${LIST}`, '10.0.0.1:3000'],
-])('the command %s gives: %s', async (run, expected) => {
+])('the command %s results in: %s', async (run, expected) => {
   await using scope = new Scope()
   const from = { run, interval: 60_000, timeout: run === 'sleep 600' ? 100 : 120_000 }
   const provider = await startCommandProvider(from, poolContext(), scope)

@@ -29,7 +29,7 @@ function responseTo(query: Buffer, count: number): Buffer {
   return Buffer.from([...header, ...question, ...records.flat()])
 }
 
-test('SRV records that multiply to too many servers are refused before they are held', async () => {
+test('SRV records that would expand to too many servers are rejected instead of being cached', async () => {
   await using scope = new Scope()
   let count = 110
   const server = createSocket('udp4').bind(0, '127.0.0.1')

@@ -11,7 +11,7 @@ import { followRoutes } from './follow-routes.ts'
 import { OtherHosts } from './other-hosts.ts'
 import { recordTags } from '../../../../test/simulator/record-tags.ts'
 
-test('a balancer asks a member for its routes only once it uses labels, and names the member until then', async () => {
+test("a load balancer only fetches a member's routes once it uses labels, and until then raises an alert for that member", async () => {
   await using scope = new Scope()
   const directory = mkdtempSync(join(tmpdir(), 'routes-'))
   scope.defer(() => rmSync(directory, { recursive: true }))

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { describe, type FoundContainer, reasonOf, swarmServiceOf } from './found-container.ts'
 
-test('labels on a service of Swarm are named, unless its containers have them, too', () => {
+test('labels on a Swarm service are reported, unless its containers have the same labels', () => {
   const labels = { 'muster.host': 'kiosk.test', 'muster.port': '7050' }
   const service = swarmServiceOf('kiosk', labels, {})
   expect(service && describe(service, undefined, true).ports).toEqual([
@@ -16,7 +16,7 @@ test.each([
   ['/bin/bash: line 1: curl: command not found\n', 'container-check-broken'],
   ['/bin/sh: curl: not found\nwget: server returned error: HTTP/1.1 500\n', 'container-unhealthy'],
   ['error: user: not found\n', 'container-unhealthy'],
-])('a health check that prints %j and ends with status 1 gives %s', (Output, code) => {
+])('a health check that prints %j and exits with status 1 is reported as %s', (Output, code) => {
   const container = { health: 'unhealthy', servers: [{ pool: 'web' }] } as unknown as FoundContainer
   const lastCheck = { ExitCode: 1, Output }
   const run = { sinceMs: 0, answering: new Set(['web']), silent: new Map(), lastCheck }

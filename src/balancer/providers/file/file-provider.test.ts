@@ -62,7 +62,7 @@ providerConformance('file', async scope => {
   }
 })
 
-test('a file is followed when its directory comes later, when it is renamed into place, and when a link is swapped', async () => {
+test('changes to a file are noticed when its directory is created later, it is renamed into place, or a symlink is swapped', async () => {
   await using scope = new Scope()
   const directory = join(directoryIn(scope), 'later')
   const at = (name: string) => join(directory, name)
@@ -94,7 +94,7 @@ test.each<[string, (path: string) => void, RegExp]>([
   ['is a directory', path => mkdirSync(path), /is not a regular file/],
   ['is a pipe', path => execFileSync('mkfifo', [path]), /is not a regular file/],
   ['is a link to itself', path => symlinkSync(path, path), /ELOOP/],
-])('a file that %s gives no list', async (_, make, problem) => {
+])('a file that %s is reported as a problem and yields no server list', async (_, make, problem) => {
   await using scope = new Scope()
   const path = join(directoryIn(scope), 'servers.json')
   make(path)
@@ -103,7 +103,7 @@ test.each<[string, (path: string) => void, RegExp]>([
   expect(provider.list()).toHaveProperty('unknown')
 })
 
-test('each new text of a file is used only if root may trust the file', async () => {
+test('each new version of a file is only used if root can trust the file', async () => {
   await using scope = new Scope()
   const path = join(directoryIn(scope), 'servers.json')
   write(path, '10.0.0.1:80')
@@ -116,7 +116,7 @@ test('each new text of a file is used only if root may trust the file', async ()
   expect(textOf(provider)).toBe(distrust)
 })
 
-test('a name is looked up. If that fails, it keeps the address of the last list, or else it is named', async () => {
+test('a hostname is resolved, and if that fails it keeps its previous address or is reported', async () => {
   await using scope = new Scope()
   const path = join(directoryIn(scope), 'servers.json')
   write(path, 'localhost', 'old.invalid:80', 'new.invalid:80')
@@ -138,7 +138,7 @@ test('a name is looked up. If that fails, it keeps the address of the last list,
   })
 })
 
-test('a name follows a new address, but not a new order of its addresses', async () => {
+test("a hostname's server moves when its address changes, but not when DNS only reorders its addresses", async () => {
   const clock = new VirtualClock()
   let ips = ['fd00::1', '10.0.0.1', '10.0.0.2']
   const addresses = new HostAddresses(clock, [], async () => ips)

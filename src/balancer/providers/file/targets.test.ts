@@ -4,7 +4,7 @@ import { readTargets, type Targets } from './targets.ts'
 
 const read = (...groups: unknown[]) => readTargets(JSON.stringify(groups), 3000) as Targets
 
-test("a target is an IPv4 address, an IPv6 address or a name, and has the pool's port if it names none", () => {
+test("a target can be an IPv4 address, an IPv6 address or a hostname, and defaults to the pool's port", () => {
   const targets = [
     '10.0.0.1:80',
     '10.0.0.2',
@@ -42,13 +42,13 @@ test.each([
   80,
   null,
   ['10.0.0.1'],
-])('the target %j is named, and the others are used', wrong => {
+])('the invalid target %j is reported, and the other targets are used', wrong => {
   const { targets, refused } = read({ targets: [wrong, '10.0.0.9:80'] })
   expect(targets).toEqual([{ host: '10.0.0.9', port: 80, weight: 1 }])
   expect(refused).toEqual([expect.stringMatching(/^.+ is not /)])
 })
 
-test('the label weight is used, and all other labels are named', () => {
+test('the weight label is used, and all other labels are reported as ignored', () => {
   expect(
     read(
       { targets: ['a'], labels: { weight: '0', job: 'web', env: 'prod' } },
@@ -75,18 +75,18 @@ test.each([
   ['[{}, {"target": ["a"]}]', /^its entry 2 has the unknown key "target"/],
   ['[{"targets": "a"}]', /"targets" that are not a list/],
   ['[{"targets": ["a"], "labels": ["job"]}]', /"labels" that are not a map/],
-])('the text %j gives no list', (text, problem) => {
+])('a file with the content %j is rejected with a reason', (text, problem) => {
   expect(readTargets(text, 3000)).toMatch(problem)
 })
 
-test('a file may begin with a byte order mark, and has at most 10,000 targets', () => {
+test('a file may begin with a byte order mark, and may have at most 10,000 targets', () => {
   expect(readTargets('\ufeff[{"targets": ["a"]}]', 80)).toMatchObject({ targets: [{ host: 'a' }] })
   expect(read({ targets: Array(10_001).fill('a') })).toBe(
     'it has 10001 targets, but the limit is 10000',
   )
 })
 
-test('each target and each label of any file is used or named', () => {
+test('every target and label in a file is either used or reported', () => {
   const target = fc.oneof(fc.ipV4(), fc.ipV6(), fc.domain(), fc.jsonValue())
   const labels = fc.dictionary(
     fc.constantFrom('weight', 'job', '__proto__', 'env'),
@@ -103,7 +103,7 @@ test('each target and each label of any file is used or named', () => {
   )
 })
 
-test('a target whose __scheme__ is not that of the pool gets no requests', () => {
+test("a target whose __scheme__ differs from the pool's scheme gets no requests", () => {
   const text = JSON.stringify(
     ['http', 'https'].map((__scheme__, index) => ({
       targets: [`10.0.0.${index + 1}`],

@@ -57,7 +57,7 @@ providerConformance('gossip', async scope => {
   }
 })
 
-test('members that are invented at many addresses take no room from a later host that answers at one of them', async () => {
+test("fake members at many addresses don't crowd out a real host that later responds at one of those addresses", async () => {
   await using scope = new Scope()
   const memberAt = (ip: string, name: string, ports: string) => ({
     name,

@@ -4,7 +4,7 @@ import type { SerfMember } from '../../../gossip/serf/index.ts'
 import { ServerView } from './servers.ts'
 import { recordTags, recordWith } from '../../../../test/simulator/record-tags.ts'
 
-test('a server that its member has withdrawn counts as left as soon as the member has left', () => {
+test('a withdrawn server counts as left as soon as its member leaves', () => {
   const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)
   const livenessAfter = (status: SerfMember['status'], tags: SerfMember['tags']) => {
     const member = { name: 'web-1', ip: '10.0.0.1', port: 7946, tags, status } as SerfMember
@@ -16,7 +16,7 @@ test('a server that its member has withdrawn counts as left as soon as the membe
   expect(livenessAfter('left', {})).toEqual(['left'])
 })
 
-test('the servers of a host that has missed a deploy are outdated before the host knows it', () => {
+test('the servers of a host that missed a deploy are outdated even before the host knows about the deploy', () => {
   const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)
   const outdatedOf = (complete: number, ...locals: object[]) => {
     const members = locals.map((local, index) => {
@@ -36,7 +36,7 @@ test('the servers of a host that has missed a deploy are outdated before the hos
   expect(outdatedOf(950, { took: 4000000000 }, { took: 950 })).toEqual([])
 })
 
-test('invented members at one address get a limited number of servers, and take none from a later host', () => {
+test("fake members at one address get a limited number of servers, and don't crowd out a host that joins later", () => {
   const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)
   const memberAt = (ip: string, name: string, ports: string) =>
     ({ name, ip, tags: { 'pool.web': ports }, status: 'alive' }) as unknown as SerfMember
@@ -46,7 +46,7 @@ test('invented members at one address get a limited number of servers, and take 
   expect(servers.at(-1)?.name).toBe('web-1')
 })
 
-test('the withdrawn servers of invented members count for the limit', () => {
+test('the withdrawn servers of fake members count toward the limit', () => {
   const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)
   const members: SerfMember[] = []
   for (let n = 0; n < 100; n++) {
@@ -58,7 +58,7 @@ test('the withdrawn servers of invented members count for the limit', () => {
   expect(view.serversOf(members, () => 0).length).toBeLessThan(2_000)
 })
 
-test("the servers of a host that has missed its application's deploy are outdated, and no others", () => {
+test("when a host missed an application's deploy, only that application's servers on it are outdated", () => {
   const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)
   const tags = recordTags({
     pools: { shop_web: '3000', blog_web: '3001' },
@@ -69,7 +69,7 @@ test("the servers of a host that has missed its application's deploy are outdate
   expect(outdated.map(({ pool }) => pool)).toEqual(['shop_web'])
 })
 
-test('the servers of a failed member are back only with its whole record', () => {
+test("a failed member's servers only return once its complete record has arrived", () => {
   const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)
   const { record } = recordWith({ pools: { web: '3000' } }).copy
   const livenessWith = (status: string, isStale: boolean) => {

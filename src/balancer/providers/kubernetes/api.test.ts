@@ -12,24 +12,27 @@ import { KubernetesApi } from './api.ts'
 test.each([
   ['system:serviceaccount:prod:muster', 'system:serviceaccount:prod:muster'],
   ['muster', '***'],
-])('with the token "muster", a missing right of %s is named as that of %s', async (user, shown) => {
-  const message = `services is forbidden: User "${user}" cannot list resource "services"`
-  await using server = createServer((_, response) =>
-    response.writeHead(403).end(JSON.stringify({ message })),
-  )
-  await once(server.listen(0, '127.0.0.1'), 'listening')
-  const home = mkdtempSync(join(tmpdir(), 'kubernetes-'))
-  onTestFinished(() => rmSync(home, { recursive: true }))
-  const token_file = join(home, 'token')
-  writeFileSync(token_file, 'muster')
-  const address = [`http://127.0.0.1:${(server.address() as AddressInfo).port}`]
-  const access = {
-    settings: { kubernetes: { address, token_file } },
-    env: { HOME: home },
-    dockerSocket: '',
-  }
-  const api = new KubernetesApi(systemClock, access, 'default')
-  await expect(api.list('services', {}, z.unknown(), new AbortController().signal)).rejects.toThrow(
-    `${shown} needs permission to list services in namespace default`,
-  )
-})
+])(
+  'when the token is "muster", a permission error for %s shows the user as %s',
+  async (user, shown) => {
+    const message = `services is forbidden: User "${user}" cannot list resource "services"`
+    await using server = createServer((_, response) =>
+      response.writeHead(403).end(JSON.stringify({ message })),
+    )
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+    const home = mkdtempSync(join(tmpdir(), 'kubernetes-'))
+    onTestFinished(() => rmSync(home, { recursive: true }))
+    const token_file = join(home, 'token')
+    writeFileSync(token_file, 'muster')
+    const address = [`http://127.0.0.1:${(server.address() as AddressInfo).port}`]
+    const access = {
+      settings: { kubernetes: { address, token_file } },
+      env: { HOME: home },
+      dockerSocket: '',
+    }
+    const api = new KubernetesApi(systemClock, access, 'default')
+    await expect(api.list('services', {}, z.unknown(), new AbortController().signal)).rejects.toThrow(
+      `${shown} needs permission to list services in namespace default`,
+    )
+  },
+)

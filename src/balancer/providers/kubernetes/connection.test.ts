@@ -25,7 +25,7 @@ users: [{ name: a, user: { ${user} } }]`,
 const connect = (kubernetes: ProviderSettings['kubernetes'] = {}) =>
   connectToKubernetes({ settings: { kubernetes }, env: { HOME: home } })
 
-test('the kubeconfig in the home is the default, and its tokenFile beats its token', async () => {
+test('the kubeconfig in the home directory is the default, and its tokenFile takes precedence over its token', async () => {
   write('token: inline, tokenFile: token, exec: null')
   expect(await connect()).toMatchObject({
     endpoints: [{ name: '10.0.0.8:6443', usesTls: true }],
@@ -35,7 +35,7 @@ test('the kubeconfig in the home is the default, and its tokenFile beats its tok
 })
 
 test.each(['exec', 'auth-provider', 'as'])(
-  'a user with %s is refused, until token_file replaces it',
+  'a kubeconfig user with %s is refused unless token_file is set',
   async key => {
     write(`${key}: something`)
     await expect(connect()).rejects.toThrow(
@@ -51,19 +51,19 @@ test('a cluster with proxy-url is refused', async () => {
   await expect(connect()).rejects.toThrow('has "proxy-url", which Muster does not support')
 })
 
-test('the token of the home goes neither to another address, nor over plain HTTP', async () => {
+test("the default kubeconfig's token is never sent to another address or over plain HTTP", async () => {
   write('token: secret')
   expect((await connect({ address: ['10.0.0.9'] })).headers).not.toHaveProperty('authorization')
   write('token: secret', 'server: "http://10.0.0.8:8001"')
   expect((await connect()).headers).not.toHaveProperty('authorization')
 })
 
-test('the token of a kubeconfig counts as a secret, which not each local listener gets', async () => {
+test("a kubeconfig's token is treated as a secret, so it isn't sent to just any local listener", async () => {
   write('token: secret', 'server: "https://127.0.0.1:6443", insecure-skip-tls-verify: true')
   expect((await connect()).secret).toEqual({ users: [], file: undefined })
 })
 
-test('a missing or broken kubeconfig gets a sentence without its content', async () => {
+test('a missing or invalid kubeconfig is reported without revealing its content', async () => {
   await expect(connect()).rejects.toThrow('cannot find the API server')
   await expect(connect({ kubeconfig: join(home, 'other') })).rejects.toThrow('other does not exist')
   write('token: "secret')
@@ -72,7 +72,7 @@ test('a missing or broken kubeconfig gets a sentence without its content', async
   )
 })
 
-test('root does not read a file that the kubeconfig names, if a service can change it', async () => {
+test('root refuses to read a file that the kubeconfig refers to if a service can modify that file', async () => {
   write('tokenFile: token')
   const distrustOf = (path: string) => (path.endsWith('/token') ? 'web can change it' : undefined)
   await expect(connectToKubernetes({ settings: {}, env: { HOME: home }, distrustOf })).rejects.toThrow(

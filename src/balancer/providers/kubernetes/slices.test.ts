@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { Slice, toEntries } from './slices.ts'
 
-test('the work for a list grows only with the number of its slices', () => {
+test('the time to convert a list grows only linearly with its number of slices', () => {
   const slice = Slice.parse({ metadata: { name: 'a', resourceVersion: '1' }, addressType: 'IPv6' })
   let reads = 0
   const counted = {

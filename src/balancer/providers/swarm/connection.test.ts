@@ -10,14 +10,14 @@ afterAll(() => rmSync(directory, { recursive: true }))
 const connect = (env: Record<string, string>, settings = {}) =>
   connectToSwarm({ settings, env: { HOME: directory, ...env }, dockerSocket: '/run/docker.sock' })
 
-test('DOCKER_TLS switches TLS on, with its port and without a check', async () => {
+test('DOCKER_TLS enables TLS on port 2376 without verifying the certificate', async () => {
   expect(await connect({ DOCKER_HOST: 'tcp://a', DOCKER_TLS: '1' })).toMatchObject({
     endpoints: [{ name: 'a:2376', usesTls: true }],
     tls: { skipsVerify: true },
   })
 })
 
-test('ssh:// and contexts are named, unless an address beats them', async () => {
+test('ssh:// and Docker contexts are reported as unsupported, unless an address setting overrides them', async () => {
   writeFileSync(join(directory, 'config.json'), '{"currentContext":"production"}')
   await expect(connect({ DOCKER_HOST: 'ssh://me@a' })).rejects.toThrow('ssh:// is not supported')
   for (const env of [{ DOCKER_CONTEXT: 'production' }, { DOCKER_CONFIG: directory }]) {

@@ -26,7 +26,7 @@ const on = (networks: Record<string, string>) => ({
 })
 
 test.each(['0.0.0.0', '127.0.0.1'])(
-  'a manager that is listed as %s has the address that it advertises',
+  'a manager that is listed as %s is reached at its advertised address',
   Addr => {
     const Ports = [{ Protocol: 'tcp', TargetPort: 80, PublishedPort: 30_000 }]
     const manager = {
@@ -40,18 +40,21 @@ test.each(['0.0.0.0', '127.0.0.1'])(
   },
 )
 
-test("of several networks, the balancer's own counts, and never that of the routing mesh", () => {
+test("a task on several networks is reached through the load balancer's network, and never through the routing mesh", () => {
   const task = on({ mesh: '10.0.0.5/24', database: '10.0.1.5/24', site: '10.0.2.5/24' })
   expect(addressOf(task, { ownIps: ['::1', '10.0.0.9', '10.0.2.9'] })).toBe('10.0.2.5:80')
   expect(addressOf(task, { ownIps: ['10.0.0.9'] })).toContain('is unreachable')
 })
 
-test('an overlay with the addresses of the LAN sends no request to a host of that LAN', () => {
+test("an overlay network that overlaps the LAN doesn't cause requests to go to a host on that LAN", () => {
   const task = on({ site: '192.168.0.5/24' })
   expect(addressOf(task, { ownIps: ['192.168.0.1'] })).toContain('is unreachable')
   expect(addressOf(task, { ownIps: ['192.168.0.1'], network: 'site' })).toBe('192.168.0.5:80')
 })
 
-test.each(['', 'x/24', '10.0.0.1/99'])('the address "%s" is refused', address => {
-  expect(addressOf(on({ site: address }), { ownIps: ['10.0.0.9'] })).toContain('is unreachable')
-})
+test.each(['', 'x/24', '10.0.0.1/99'])(
+  'a task with the invalid address "%s" is reported as unreachable',
+  address => {
+    expect(addressOf(on({ site: address }), { ownIps: ['10.0.0.9'] })).toContain('is unreachable')
+  },
+)

@@ -30,7 +30,7 @@ const NEVER = [
   server('forced'),
 ]
 
-test('Traefik gets a doubtful server only if the pool has no better one', () => {
+test('Traefik only gets an outdated, drained or failed server if the pool has no better one', () => {
   const bestFirst = [
     server('ready'),
     server('outdated', { isOutdated: true }),
@@ -42,7 +42,7 @@ test('Traefik gets a doubtful server only if the pool has no better one', () => 
   expect(chosen(...NEVER)).toEqual([])
 })
 
-test('the document has each address once, in a fixed order, and keeps an empty pool', () => {
+test('the document lists each address once in a stable order, and includes empty pools', () => {
   const web = [server('c', { ip: 'fd00::2', weight: 5 }), server('a'), server('b')]
   const pools = new Map([
     ['web', web],

@@ -28,7 +28,7 @@ function readLike(reader: Reader, like: JuteField): JuteField {
   return typeof like === 'string' ? reader.text() : reader.bytes()
 }
 
-test('frames are read as they were written, wherever the stream is cut', () => {
+test('frames are decoded as they were encoded, however the stream is split into chunks', () => {
   fc.assert(
     fc.property(fc.array(fc.array(field)), fc.integer({ min: 1, max: 99 }), (sent, size) => {
       const stream = Buffer.concat(sent.map(encodeFrame))
@@ -42,7 +42,7 @@ test('frames are read as they were written, wherever the stream is cut', () => {
   )
 })
 
-test('garbage is read or refused, and causes no other error', () => {
+test('garbage is either decoded or rejected with a WireError, and causes no other error', () => {
   const method = fc.constantFrom('int', 'long', 'flag', 'bytes', 'text', 'texts', 'owner')
   let refusals = 0
   fc.assert(
@@ -59,13 +59,13 @@ test('garbage is read or refused, and causes no other error', () => {
   expect(refusals).toBeGreaterThan(0)
 })
 
-test('a length that is too high is refused before its bytes come', () => {
+test('an excessive length is rejected before the data arrives', () => {
   const start = encodeFrame([FRAME_BYTES_MAX + 1]).subarray(4)
   expect(() => new Frames().push(start)).toThrow(WireError)
   expect(() => new Reader(encodeFrame([2 ** 31 - 1]).subarray(4)).texts()).toThrow(WireError)
 })
 
-test('a server that sends garbage, before or after the handshake, gives an error and no list', async () => {
+test('a server that sends garbage before or after the handshake causes an error instead of a list', async () => {
   const hello = encodeFrame([0, 15_000, 1n, Buffer.alloc(16)])
   let response: Buffer
   await using server = createServer(socket => {

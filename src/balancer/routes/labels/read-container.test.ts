@@ -104,28 +104,31 @@ function someOf(labels: Labels): fc.Arbitrary<Labels> {
     .map(entries => Object.fromEntries(entries))
 }
 
-test.each(Object.entries(TOOLS))('%s: each label has an effect, or is named', (_, { site, more }) => {
-  fc.assert(
-    fc.property(someOf(more), some => {
-      const labels = { ...site('a.org'), ...some }
-      const reading = read(labels)
-      if (reading.servers.length === 0) {
-        expect(reading.problems.map(({ isRefusal }) => isRefusal)).toContain(true)
-        return
-      }
-      const matters = (name: string) => {
-        const { [name]: _value, ...without } = labels
-        return [without, { ...labels, [name]: GARBAGE }].some(
-          other => JSON.stringify(read(other)) !== JSON.stringify(reading),
-        )
-      }
-      const named = reading.problems.map(({ label }) => label)
-      expect(Object.keys(labels).filter(name => !named.includes(name) && !matters(name))).toEqual([])
-    }),
-  )
-})
+test.each(Object.entries(TOOLS))(
+  '%s: every label either has an effect or is reported',
+  (_, { site, more }) => {
+    fc.assert(
+      fc.property(someOf(more), some => {
+        const labels = { ...site('a.org'), ...some }
+        const reading = read(labels)
+        if (reading.servers.length === 0) {
+          expect(reading.problems.map(({ isRefusal }) => isRefusal)).toContain(true)
+          return
+        }
+        const matters = (name: string) => {
+          const { [name]: _value, ...without } = labels
+          return [without, { ...labels, [name]: GARBAGE }].some(
+            other => JSON.stringify(read(other)) !== JSON.stringify(reading),
+          )
+        }
+        const named = reading.problems.map(({ label }) => label)
+        expect(Object.keys(labels).filter(name => !named.includes(name) && !matters(name))).toEqual([])
+      }),
+    )
+  },
+)
 
-test('a host name reaches no other site, however it is written and whatever else is wrong', () => {
+test("a container's domain never falls through to another site, however it is written and whatever other labels are invalid", () => {
   const ofTool = fc
     .constantFrom(...Object.values(TOOLS))
     .chain(({ site, more }) => fc.tuple(fc.constant(site), someOf(more)))
@@ -138,7 +141,7 @@ test('a host name reaches no other site, however it is written and whatever else
   )
 })
 
-test('the words about many labels fit into a note', () => {
+test('a warning about many labels is shortened to fit the length limit', () => {
   const names = Array.from({ length: 50 }, (_, at) => `traefik.http.middlewares.m.headers.h${at}`)
   const { problems } = read(
     Object.fromEntries(['traefik.enable', ...names].map(name => [name, 'true'])),
@@ -165,6 +168,6 @@ test.each([
     },
     /cut is not supported: it changes the path/,
   ],
-])('%j is named for what it is', (labels, words) => {
+])('the labels %j get a warning that explains the problem', (labels, words) => {
   expect(problemTexts(read(labels).problems)[0]).toMatch(words)
 })

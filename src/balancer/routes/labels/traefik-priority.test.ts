@@ -49,7 +49,7 @@ function hostWith(routers: Routers, stopped = '') {
 
 const api = { rule: 'Host(`a.org`) && PathPrefix(`/api`)' }
 
-test('the longer rule gets the requests, and the other container is told why', () => {
+test('the longer rule gets the requests, and a warning for the other container explains why', () => {
   const host = hostWith({ api, shop: { rule: 'Host(`a.org`) || Host(`www.shop.a.org`)' } })
   expect(host.targetOf('a.org', '/api')).toBe('shop')
   expect(host.readingOf('api')?.servers).toEqual([])
@@ -59,7 +59,7 @@ test('the longer rule gets the requests, and the other container is told why', (
   ])
 })
 
-test('a stopped container gives back what its priority has taken, and keeps what only it serves', () => {
+test('a stopped container gives up the requests that it won by priority, but keeps those that only it matches', () => {
   const routers = {
     sorry: { rule: 'Host(`a.org`)', priority: '999' },
     api,
@@ -72,13 +72,13 @@ test('a stopped container gives back what its priority has taken, and keeps what
   expect(hostWith({ api, shop: routers.shop }, 'api').targetOf('a.org', '/api')).toBe('api')
 })
 
-test('a refused router with a higher priority keeps its requests from an open one', () => {
+test("requests for a refused router with a higher priority don't fall through to an unprotected router", () => {
   const locked = { rule: `${ANY} && PathPrefix(\`/admin\`)`, middlewares: 'password@file' }
   const host = hostWith({ locked, shop: { rule: 'Host(`x.a.org`)' } })
   expect(['/', '/admin'].map(path => host.targetOf('x.a.org', path))).toEqual(['shop', 'nobody'])
 })
 
-test('a path that a rule leaves out does not get past a refused router to a wildcard', () => {
+test("a path that one rule excludes doesn't bypass a refused router and reach a wildcard", () => {
   const host = hostWith({
     all: { rule: ANY, priority: '1' },
     locked: { rule: 'Host(`x.a.org`) && PathPrefix(`/admin`)', middlewares: 'password@file' },
@@ -87,13 +87,13 @@ test('a path that a rule leaves out does not get past a refused router to a wild
   expect(host.targetOf('x.a.org', '/admin')).toBe('nobody')
 })
 
-test('a router of another entry point takes no requests away', () => {
+test("a router on a different entry point doesn't take requests away from other routers", () => {
   const plain = { rule: 'Host(`a.org`)', entrypoints: 'web', priority: '99' }
   for (const other of [api, { ...api, entrypoints: 'websecure' }])
     expect(hostWith({ api: other, plain }).targetOf('a.org', '/api')).toBe('api')
 })
 
-test('each request goes to the router with the highest priority that fits', () => {
+test('each request goes to the matching router with the highest priority', () => {
   const router = fc.record({
     host: fc.constantFrom('Host(`x.a.org`)', 'Host(`y.a.org`)', ANY),
     prefix: fc.constantFrom('/', '/a', '/a/b', '/c'),

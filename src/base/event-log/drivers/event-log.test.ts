@@ -79,7 +79,7 @@ function recordingLog(): { log: Log; sentences: string[] } {
   return { log, sentences }
 }
 
-test('records are still there after a restart, and the index always grows', async () => {
+test('records survive a restart, and their indexes keep increasing', async () => {
   const before = await eventLogIn()
   const first = before.append(guard('one'))
   before.append(guard('two'))
@@ -93,14 +93,14 @@ test('records are still there after a restart, and the index always grows', asyn
   expect(statSync(join(directory, readdirSync(directory)[0] as string)).mode & 0o777).toBe(0o600)
 })
 
-test('a killed agent loses no record', async () => {
+test('no records are lost when an agent is killed', async () => {
   const killed = await eventLogIn()
   killed.append(guard('one'))
   await killed.flush() // The log is neither closed nor synced.
   expect(whats(await (await eventLogIn()).read({}))).toEqual(['one'])
 })
 
-test('an event log that was cut anywhere still has all complete records, and can be continued', async () => {
+test('an event log that was truncated at any point keeps all complete records, and accepts new ones', async () => {
   const whole = await eventLogIn()
   for (let i = 0; i < 4; i++)
     whole.append(i % 2 === 0 ? guard(`event ${i}`) : receipt(change(String(i), 'ready')))
@@ -129,7 +129,7 @@ test('an event log that was cut anywhere still has all complete records, and can
   }
 })
 
-test('an event log with damaged bytes loses only the records that contain them', async () => {
+test('an event log with corrupted bytes loses only the records that contain them', async () => {
   const whole = await eventLogIn()
   for (let i = 0; i < 40; i++)
     whole.append(i % 3 === 0 ? receipt(change(String(i), 'ready')) : guard(`event ${i}`))
@@ -191,7 +191,7 @@ test('a line that is longer than any record is skipped without loading it into m
   expect([whats(page), page.damaged]).toEqual([['one', 'two'], 1])
 })
 
-test('the pools of a past time are rebuilt from the snapshot and the receipts after it', async () => {
+test('the pools at a past time are rebuilt from the snapshot and the receipts after it', async () => {
   const eventLog = await eventLogIn()
   const start = clock.wallMs()
   clock.advance(1000)
@@ -215,7 +215,7 @@ test('the pools of a past time are rebuilt from the snapshot and the receipts af
   })
 })
 
-test('the pools of a past time include the results of HAProxy checks', async () => {
+test("the pools at a past time include the results of HAProxy's health checks", async () => {
   const eventLog = await eventLogIn()
   eventLog.append(receipt(change('1', 'ready')))
   clock.advance(1000)
@@ -278,7 +278,7 @@ test('a segment with a damaged snapshot is read together with the previous one',
   expect(again.pools().map(({ server }) => server)).toEqual(['web-1', 'web-2'])
 })
 
-test('a full disk is reported once, loses only the records of that time, and writing continues afterwards', async () => {
+test('a full disk is reported once, only the records from that period are lost, and writing resumes afterwards', async () => {
   let isFull = false
   const open: typeof openFile = async (path, isNew) => {
     const file = await openFile(path, isNew)
@@ -337,7 +337,7 @@ test('a directory that cannot be created is reported, and is used as soon as it 
   expect(await statesAt(eventLog, clock.wallMs())).toEqual(['web-1 ready'])
 })
 
-test('a disk that hangs delays nobody, and memory stays limited', async () => {
+test("a hanging disk doesn't block callers, and memory use stays bounded", async () => {
   let release: () => void = () => undefined
   const hanging = new Promise<void>(resolve => (release = resolve))
   let isHanging = false
@@ -370,7 +370,7 @@ test('a disk that hangs delays nobody, and memory stays limited', async () => {
   expect((gap as AgentEntry).missing).toBeGreaterThan(3000)
 })
 
-test('records stay in order if the clock goes back, and a time that occurs twice means the later moment', async () => {
+test('records stay in order when the clock jumps backward, and a time that occurs twice refers to the later occurrence', async () => {
   let wallMs = 5_000
   const moved: Clock = {
     nowMs: () => clock.nowMs(),
@@ -410,7 +410,7 @@ test('a receipt with too many changes for one record is split, and no change is 
   expect((await (await eventLogIn()).poolsAt(clock.wallMs()))?.servers).toHaveLength(3000)
 })
 
-test('a page has a limited size and says whether there are more records, and the next page continues without a gap', async () => {
+test('a page has a limited size and says whether more records exist, and the next page continues without a gap', async () => {
   const eventLog = await eventLogIn({}, { maxBytes: 1 << 20 })
   for (let i = 0; i < 2500; i++) {
     clock.advance(3_600_000)
@@ -476,7 +476,7 @@ test('a directory that was deleted is created again, and the event log still kno
   expect(await statesAt(eventLog, clock.wallMs())).toEqual(['web-1 ready'])
 })
 
-test('a flood of one kind leaves older records, other kinds and the pools, and is told as a gap', async () => {
+test("a flood of one kind of record is reported as a gap, and doesn't affect older records, other kinds or the pools", async () => {
   const eventLog = await eventLogIn({}, { maxBytes: 1 << 20 })
   eventLog.append(guard('old'))
   for (let i = 0; i < 5000; i++) eventLog.append(receipt(change('1', i < 4999 ? 'ready' : 'drain')))

@@ -78,7 +78,7 @@ test.each<[string, RequestListener, RegExp]>([
     /answered 500: "No cluster leader"$/,
   ],
 ])(
-  '%s is one sentence, and the next request goes to the next address',
+  '%s produces a one-sentence error, and the next request goes to the next address',
   async (_, listener, problem) => {
     const client = clientOf(await serve(listener), await serve((_, response) => response.end('["a"]')))
     await expect(client.ask({ path: '/', signal }, Names)).rejects.toThrow(problem)
@@ -86,7 +86,7 @@ test.each<[string, RequestListener, RegExp]>([
   },
 )
 
-test('silence on an open connection ends at the deadline, also in the middle of a stream', async () => {
+test('a server that stays silent on an open connection times out, even in the middle of a stream', async () => {
   const silent = clientOf(await serve(() => undefined))
   await expect(silent.ask({ path: '/', signal, timeoutMs: 50 }, Names)).rejects.toThrow(
     /did not answer within/,
@@ -98,7 +98,7 @@ test('silence on an open connection ends at the deadline, also in the middle of 
   await expect(read()).rejects.toThrow(/did not answer within/)
 })
 
-test('a line without an end is refused', async () => {
+test('an endless line in a stream is rejected at the size limit', async () => {
   const lines = clientOf(await serve(endless)).watch({ path: '/', signal, timeoutMs: 120_000 }, Names)
   await expect(lines.next()).rejects.toThrow(/returned more than 32 MiB$/)
 })
@@ -110,7 +110,7 @@ test('an address that refuses connections is skipped at once, and a redirect is 
   )
 })
 
-test('errors about an address or a token show no secret', async () => {
+test("errors about an invalid address or token don't reveal secrets", async () => {
   expect(() => toEndpoint('https://me:s3cret@example.org', 80, false)).toThrow(
     /^"https:..\*\*\*@example.org" is not an address/,
   )
@@ -119,7 +119,7 @@ test('errors about an address or a token show no secret', async () => {
   )
 })
 
-test('a response that repeats a token or a password is quoted without them', async () => {
+test('tokens and passwords that an error response echoes are masked in the error message', async () => {
   const address = await serve(({ headers }, response) =>
     response.writeHead(401).end(`${headers.authorization} ${String(headers['x-key'])} pass:word`),
   )
@@ -129,13 +129,13 @@ test('a response that repeats a token or a password is quoted without them', asy
   await expect(client.ask({ path: '/', signal }, Names)).rejects.toThrow('401: "Basic *** *** ***"')
 })
 
-test('a response that repeats the password of a login is quoted without it', async () => {
+test('a login password that an error response echoes is masked in the error message', async () => {
   const address = await serve((_, response) => response.writeHead(400).end('wrong: pass-word'))
   const request = { path: '/', signal, password: 'pass-word' }
   await expect(clientOf(address).ask(request, Names)).rejects.toThrow('400: "wrong: ***"')
 })
 
-test('a token that a good response repeats can be hidden, and a request can have a lower limit', async () => {
+test('a token that a successful response echoes can be masked, and a request can set a lower size limit', async () => {
   const address = await serve(({ headers, url }, response) =>
     response.end(JSON.stringify([url === '/' ? headers.authorization : 'x'.repeat(2 ** 21)])),
   )
@@ -153,7 +153,7 @@ test('a token that a good response repeats can be hidden, and a request can have
   )
 })
 
-test('a secret is hidden also inside JSON, and if another header has a part of it', async () => {
+test('a secret is masked even inside JSON, and even if another header contains part of it', async () => {
   const address = await serve(({ url }, response) =>
     response.writeHead(Number(url?.slice(1))).end(JSON.stringify({ message: 'tenant-1:pass"word' })),
   )

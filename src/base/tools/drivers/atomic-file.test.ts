@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { removeLeftoverTemporaries, replaceFile, writeFileAtomic } from './atomic-file.ts'
 
-test('several writes of one file at the same time succeed: the file has the content of one of them, and no temporary file is left', async () => {
+test('concurrent writes to one file all succeed, leaving the content of one write and no temporary files', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'atomic-'))
   const path = join(directory, 'file')
   const texts = Array.from({ length: 40 }, (_, nth) => `${nth}`.repeat(10_000))
@@ -44,7 +44,7 @@ test('the first write to a path removes the temporary files of killed processes,
   await rm(directory, { recursive: true })
 })
 
-test('a temporary file with the id of this process is removed if it is older than the process', async () => {
+test("a temporary file with this process's PID is removed if it is older than the process", async () => {
   const directory = await mkdtemp(join(tmpdir(), 'atomic-'))
   const [old, current] = [`file.${process.pid}-7.tmp`, `file.${process.pid}.tmp`]
   for (const name of [old, current]) await writeFile(join(directory, name), 'half of i')

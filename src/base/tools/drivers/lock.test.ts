@@ -40,7 +40,7 @@ test('only one process can hold a lock, and another one gets it after the releas
   expect(existsSync(path)).toBe(false)
 })
 
-test('a child process that inherits a lock holds it until it ends, and is listed as its holder', async () => {
+test('a child process that inherits a lock holds it until it exits, and is listed as its holder', async () => {
   const path = join(directory, 'lock')
   const lock = await lockFile(path)
   const child = started(['sleep', '60'], lock?.fd)
@@ -68,7 +68,7 @@ test('a process keeps its identity after `exec`, as HAProxy’s master does when
   expect(readProcess(child.pid as number)?.startTime).toBe(before)
 })
 
-test('a process with another start time or boot id is not signalled', async () => {
+test('a process with a different start time or boot ID is not signaled', async () => {
   const child = started(['sleep', '60'])
   const identity = identify(child.pid as number)
   if (identity === undefined) throw new Error('the child is not there')
@@ -97,7 +97,7 @@ test('a zombie counts as dead, although kill(pid, 0) succeeds', async () => {
   expect(identify(pid)).toBeUndefined()
 })
 
-test('the members of a group can be signalled after their leader has died', async () => {
+test('the members of a process group can be signaled after their leader has died', async () => {
   const leader = started(['sh', '-c', 'sleep 60 & echo $!; read never <&3; sleep 60'])
   const identity = identify(leader.pid as number)
   const [line] = (await once(leader.stdout as NodeJS.ReadableStream, 'data')) as [Buffer]

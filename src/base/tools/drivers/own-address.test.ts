@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { stableIpv6s } from './own-address.ts'
 
-test('a temporary or deprecated IPv6 address is not fit for DNS', () => {
+test("temporary and deprecated IPv6 addresses aren't considered stable enough for DNS", () => {
   const table = [
     '20010db80002000050975d6df96d6e63 02 40 00 01     eth0',
     '20010db8000100000000000000000011 02 40 00 a0     eth0',

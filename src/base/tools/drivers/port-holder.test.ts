@@ -31,13 +31,13 @@ test('100 listening ports are all found while they have open connections', async
   expect(found).toEqual(expect.arrayContaining(ports))
 })
 
-test('free ports follow each other, without the taken ones', () => {
+test('the next port skips ports that are taken, and wraps around at the end of the range', () => {
   const taken = new Set([20_001])
   const next = [29_998, 29_999, 20_000].map(last => portAfter(last, taken))
   expect(next).toEqual([29_999, 20_000, 20_002])
 })
 
-test('a port that a socket holds without listening is not free', async () => {
+test('a port that a socket is bound to without listening is not free', async () => {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
   const localPort = portAfter(freePort(systemRandom), new Set())
@@ -52,7 +52,7 @@ test('a port that a socket holds without listening is not free', async () => {
   expect(chosen).not.toBe(localPort)
 })
 
-test('no free port comes twice, also if nobody listens on it yet', () => {
+test('the same free port is never returned twice, even if nothing listens on it yet', () => {
   const ports = Array.from({ length: 100 }, () => freePort(systemRandom))
   expect(new Set(ports).size).toBe(100)
 })

@@ -37,7 +37,7 @@ test('an HTTP probe succeeds if the status is 200 to 399, as in HAProxy', async 
   expect(await problemWith(503)).toBe('answered 503')
 })
 
-test('a probe fails if the server accepts the connection but does not answer', async () => {
+test('a probe fails if the server accepts the connection but does not respond', async () => {
   const port = await listen(createServer(socket => socket.resume().on('error', () => socket.destroy())))
   const result = await probe(
     { kind: 'http', ip: '127.0.0.1', port, path: '/' },
@@ -46,7 +46,7 @@ test('a probe fails if the server accepts the connection but does not answer', a
   expect(result).toEqual({ failure: 'late', problem: 'no response within 20 ms' })
 })
 
-test('the result of a probe has the status and the beginning of the body', async () => {
+test('the result of a probe includes the status and the beginning of the body', async () => {
   const responses: Record<string, string> = { '/up': 'database gone', '/long': 'ü'.repeat(1_000_000) }
   const server = createHttpServer((asked, response) =>
     response.writeHead(500).end(responses[asked.url ?? '']),

@@ -18,7 +18,7 @@ test('a pipe, a device, a directory and a file that is too large are refused at 
   await rm(directory, { recursive: true })
 })
 
-test('a file in /proc, which tells no size, is read only up to the limit', async () => {
+test('a file in /proc, which reports no size, is read only up to the limit', async () => {
   await expect(readRegularFile('/proc/self/status', 100)).rejects.toThrow('too long')
   expect(await readRegularFile('/proc/self/status', 100_000)).toContain('Name:')
 })

@@ -5,7 +5,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import * as z from 'zod'
 import { StateFile } from './state-file.ts'
 
-test('a state file has the last of many values, and refuses content of another form', async () => {
+test("a state file keeps the last of several concurrent writes, and rejects content that doesn't match its schema", async () => {
   const directory = await mkdtemp(join(tmpdir(), 'state-'))
   onTestFinished(() => rm(directory, { recursive: true }))
   const path = join(directory, 'count.json')

@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
 import { hasRestartJob, unitIn } from './systemd.ts'
 
-test('the unit of a process is found with both versions of control groups', () => {
+test('the systemd unit of a process is found with both cgroup v1 and v2', () => {
   expect(unitIn('0::/system.slice/muster.service\n')).toBe('muster.service')
   expect(unitIn('12:pids:/x\n1:name=systemd:/system.slice/muster.service\n')).toBe('muster.service')
   expect(unitIn('0::/user.slice/user-0.slice/session-1.scope\n')).toBeUndefined()
 })
 
-test('only a restart of the own unit counts as a restart', () => {
+test('only a restart job for the given unit counts as a restart', () => {
   const jobs = '812 muster.service restart running\n813 nginx.service stop running\n'
   expect(hasRestartJob(jobs, 'muster.service')).toBe(true)
   expect(hasRestartJob(jobs, 'nginx.service')).toBe(false)

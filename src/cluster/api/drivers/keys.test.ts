@@ -19,7 +19,7 @@ async function load(): Promise<Keys> {
   return keys
 }
 
-test("a link lasts 10 minutes, a viewer's key 30 days, and the key for metrics for ever", async () => {
+test("a link lasts 10 minutes, a viewer's key lasts 30 days, and a metrics key never expires", async () => {
   const first = await load()
   const [early, late] = [await first.add('viewer', 'anna'), await first.add('viewer', 'anna')]
   const metrics = await first.add('metrics', 'anna')
@@ -36,7 +36,7 @@ test("a link lasts 10 minutes, a viewer's key 30 days, and the key for metrics f
   expect(keys.find(metrics.secret)).toMatchObject({ role: 'metrics' })
 })
 
-test('many links push out the oldest links, but no key', async () => {
+test('creating many links evicts the oldest links, but never a key', async () => {
   const keys = await load()
   const metrics = await keys.add('metrics', 'anna')
   const [oldest] = await Promise.all(Array.from({ length: 101 }, () => keys.add('operator', 'anna')))
@@ -45,7 +45,7 @@ test('many links push out the oldest links, but no key', async () => {
   expect(keys.find(metrics.secret)).toBeDefined()
 })
 
-test('if the file cannot be written, new keys work, and a revoked one does not come back', async () => {
+test('if the file cannot be written, new keys still work, and a revoked key stays revoked after a restart', async () => {
   const keys = await load()
   const { secret } = await keys.add('metrics', 'bob')
   // A directory at the path of the temporary file makes every write fail.
@@ -59,7 +59,7 @@ test('if the file cannot be written, new keys work, and a revoked one does not c
 })
 
 test.each(['', '{}', 'null', '[null,1,{"hash":"","kind":"key","role":"operator","user":"x"}]'])(
-  'the damaged file %j has no keys',
+  'a damaged file with the content %j yields no keys',
   async content => {
     writeFileSync(path, content)
     expect((await load()).list()).toEqual([])

@@ -37,7 +37,7 @@ async function startPeer(scope: Scope, keys: readonly Uint8Array[]) {
   return address
 }
 
-test('an agent with the cluster key gets a response, also with the previous key during a key rotation', async () => {
+test('an agent with the cluster key gets a response, as does one with the previous key during a key rotation', async () => {
   await using scope = new Scope()
   const address = await startPeer(scope, [OTHER_KEY, KEY])
   for (const keys of [[KEY], [OTHER_KEY]])
@@ -47,7 +47,7 @@ test('an agent with the cluster key gets a response, also with the previous key 
     })
 })
 
-test('an agent without the cluster key can neither ask another agent nor answer one', async () => {
+test('an agent without the cluster key can neither send requests to another agent nor respond to them', async () => {
   await using scope = new Scope()
   const address = await startPeer(scope, [KEY])
   await expect(askPeer('web-1', address, { keys: [OTHER_KEY] }, STATUS)).rejects.toThrow(
@@ -69,7 +69,7 @@ test('an open connection gets no response after its key was removed, unless its 
   expect(await honest.send('web-1', address, STATUS)).toMatchObject({ status: 200 })
 })
 
-test('another agent can read the status, but can neither change the configuration nor ask a third agent', async () => {
+test('another agent can read the status, but can neither change the configuration nor forward a request to a third agent', async () => {
   await using scope = new Scope()
   const address = await startPeer(scope, [KEY])
   for (const [method, path] of [
@@ -82,7 +82,7 @@ test('another agent can read the status, but can neither change the configuratio
     })
 })
 
-test('only an agent with the balancer key opens a stream', async () => {
+test('only an agent with the balancer key can open a stream', async () => {
   await using scope = new Scope()
   const address = await freeAddress()
   const deps = { log: silentLog, routes: ALL_ROUTES, backend: () => backend, balancerKey: OTHER_KEY }
@@ -105,7 +105,7 @@ test('if no agent listens, the error names the host and the address', async () =
   )
 })
 
-test('an agent gets a response while an untrusted peer holds 600 silent connections', async () => {
+test('an agent still gets a response while an untrusted peer holds 600 idle connections', async () => {
   await using scope = new Scope()
   const address = await startPeer(scope, [KEY])
   const untrusted: Socket[] = []

@@ -34,7 +34,7 @@ async function startStreams() {
   }
 }
 
-test('the 33rd stream is refused with a sentence, until one is closed', async () => {
+test('the 33rd stream is refused with an explanation until another stream is closed', async () => {
   await using server = await startStreams()
   const [first] = await Promise.all(Array.from({ length: 32 }, () => open(server.url)))
   expect(await send(server.url)).toMatchObject({
@@ -49,7 +49,7 @@ test('the 33rd stream is refused with a sentence, until one is closed', async ()
   )
 })
 
-test('a client that does not read is cut off', async () => {
+test('a client that does not read its stream is disconnected', async () => {
   await using server = await startStreams()
   await open(server.url)
   for (let i = 0; i < 1000 && server.listeners.size > 0; i++) {
@@ -59,7 +59,7 @@ test('a client that does not read is cut off', async () => {
   expect(server.listeners.size).toBe(0)
 })
 
-test('events have no secrets, and a stream ends with bye', async () => {
+test('secrets in events are masked, and a stream ends after the bye event', async () => {
   await using server = await startStreams()
   const events = text(await open(server.url))
   server.emit('report', { detail: 'postgres://shop:hunter2@db' })

@@ -12,7 +12,7 @@ mkdir -p "$4" && cd "$4" && mknod disk b 8 0 && touch app.js shell && chmod 4755
 
 afterEach(endAll)
 
-test('the assets of an image bring no device and no setuid program to the host', {
+test('copying assets out of an image puts no device nodes or setuid programs on the host', {
   tags: 'system',
 }, async () => {
   const folder = temporaryDirectory()

@@ -17,7 +17,7 @@ const [RUNNING, EARLIER, GONE] = ['a'.repeat(12), 'b'.repeat(12), 'c'.repeat(12)
 
 afterEach(endAll)
 
-test('all processes of a layer end, also those in new sessions, but no other process with the same user id', {
+test("all of a layer's processes are killed, even in new sessions, but other processes with the same user ID are not", {
   tags: 'root',
 }, async () => {
   const script =
@@ -88,7 +88,7 @@ test('pruning keeps an old release in which a scheduled service still runs', {
   expect(readdirSync(paths.trees)).toContain(treeOf(GONE))
 })
 
-test('pruning sets aside what an old release has written, also with a strange name, and follows no link', {
+test('pruning sets aside the files that an old release wrote, even with invalid names, and follows no symlinks', {
   tags: 'root',
 }, async () => {
   const { files, paths } = setUp()

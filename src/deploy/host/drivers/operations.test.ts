@@ -9,7 +9,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { folderWith } from '../../../../test/support/folder-with.ts'
 import { HANDLERS, HostState } from './operations.ts'
 
-test('a restore continues if the agent answers the first status request too late (V30)', async () => {
+test('a restore continues if the first status request to the agent times out (V30)', async () => {
   const stateDir = folderWith({})
   const socket = `${stateDir}/agent.sock`
   let statusRequests = 0

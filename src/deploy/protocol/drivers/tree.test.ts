@@ -33,7 +33,7 @@ function setUp() {
   return { folder, paths, store, send }
 }
 
-test('a tree arrives whole, without setuid bits, and the next one sends only its changes', async () => {
+test('a tree arrives intact but without setuid bits, and only the changes are sent for the next tree', async () => {
   const { folder, store, send } = setUp()
   mkdirSync(`${folder}/a b/empty`, { recursive: true })
   writeFileSync(`${folder}/large`, randomBytes(BATCH_BYTES + 1))
@@ -74,13 +74,13 @@ test.for<[string, Entry[]]>([
       { ...link, type: 'folder', path: 'a' },
     ],
   ],
-])('a host refuses a tree with %s, even if the digest fits', async ([, entries]) => {
+])('a host refuses a tree with %s, even if the digest matches', async ([, entries]) => {
   const { paths, send } = setUp()
   await expect(send(new LocalTree('/', entries), digestOf(entries))).rejects.toThrow('invalid')
   expect(readdirSync(paths.trees)).toEqual([])
 })
 
-test('a host refuses another list or another file than the digest names, and keeps nothing of it', async () => {
+test("a host refuses a file list or a file that doesn't match the digest, and keeps none of the tree", async () => {
   const { folder, paths, store, send } = setUp()
   writeFileSync(`${folder}/app.js`, 'good')
   const tree = new LocalTree(folder)
@@ -91,14 +91,14 @@ test('a host refuses another list or another file than the digest names, and kee
   expect(readdirSync(paths.trees)).toEqual([])
 })
 
-test('a receiver can ask only for the files of the list', async () => {
+test("a receiver can only request regular files that are in the tree's list", async () => {
   const { folder } = setUp()
   symlinkSync('/etc/passwd', `${folder}/link`)
   const tree = new LocalTree(folder)
   for (const index of [0, 1, -1]) await expect(tree.read([[index, 0, 4]])).rejects.toThrow('invalid')
 })
 
-test('messages with raw bytes survive any cut, and the words of a login script', async () => {
+test("messages with raw bytes are read correctly wherever the stream is split, even after a login script's output", async () => {
   const messages = [
     { id: 1, value: { payload: Buffer.from('\n\x1e{}\n') } },
     { id: 2, line: 'ü' },

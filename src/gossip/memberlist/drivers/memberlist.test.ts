@@ -71,7 +71,7 @@ test('a program with the right key gets the list of members without joining', as
   expect(a.aliveCount()).toBe(1)
 })
 
-test('a member that is told of new metadata directly has it within a round trip, without gossip', async () => {
+test('new metadata that is sent directly to a member arrives without gossip', async () => {
   const arrived = deferred<Uint8Array>()
   await using a = await start(
     { name: 'a' },
@@ -89,7 +89,7 @@ test('a member that is told of new metadata directly has it within a round trip,
   await done
 })
 
-test('a member that leaves is seen as left, and `leave` ends when the message has spread', async () => {
+test('a member that leaves is seen as left, and `leave` resolves once the message has spread', async () => {
   await using a = await start({ name: 'a' })
   await using b = await start({ name: 'b' })
   await b.join([addressOf(a)])
@@ -114,7 +114,7 @@ test('a node refuses data that it cannot decrypt, on both sockets', async () => 
   expect(a.aliveCount()).toBe(1)
 })
 
-test('a port that is in use is an error that names the address, and nothing stays open', async () => {
+test('a port that is already in use causes an error that names the address', async () => {
   const other = createServer().listen(0, '127.0.0.1')
   await once(other, 'listening')
   const address = other.address()
@@ -206,7 +206,7 @@ function deferred<T>() {
   return { promise, resolve }
 }
 
-test('a node joins while untrusted peers hold more connections than the limit, also from its own address', async () => {
+test('a node can join while untrusted peers hold more connections than the limit, even from the same address', async () => {
   const keyring = new Keyring([new Uint8Array(32).fill(7)])
   await using a = await start({ name: 'a', keyring })
   await using b = await start({ name: 'b', keyring })
@@ -224,7 +224,7 @@ test('a node joins while untrusted peers hold more connections than the limit, a
   for (const socket of untrusted) socket.destroy()
 })
 
-test('a recorded ack does not answer a ping, and a closed port refuses it', async () => {
+test('a ping counts as refused if the response is a replayed ack, or if the port is closed', async () => {
   const keyring = new Keyring([new Uint8Array(32).fill(7)])
   await using a = await start({ name: 'a', keyring })
   await using b = await start({ name: 'b', keyring })
@@ -243,7 +243,7 @@ test('a recorded ack does not answer a ping, and a closed port refuses it', asyn
   expect(await a.ping('b', address)).toBe('refused')
 })
 
-test('a sender with another key is untrusted, unless this node has asked it', async () => {
+test('a sender with a different key is untrusted, unless this node contacted it first', async () => {
   await using a = await start({ name: 'a', keyring: new Keyring([new Uint8Array(32).fill(7)]) })
   await using b = await start({ name: 'b', keyring: new Keyring([new Uint8Array(32).fill(8)]) })
   await b.join([addressOf(a)])

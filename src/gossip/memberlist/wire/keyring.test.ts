@@ -36,7 +36,7 @@ test('a keyring keeps its own copy of a key', () => {
   expect(cluster.primary).toEqual(new Uint8Array(16))
 })
 
-test('a member cannot install keys without end', () => {
+test('a keyring refuses new keys once it holds 64', () => {
   const keyring = new Keyring(Array.from({ length: 64 }, (_, n) => new Uint8Array(16).fill(n)))
   expect(() => keyring.install(new Uint8Array(16).fill(64))).toThrow('full')
   expect(() => keyring.install(new Uint8Array(16).fill(63))).not.toThrow()

@@ -53,7 +53,7 @@ const message: fc.Arbitrary<PacketMessage> = fc.oneof(
   bytes.map((body): PacketMessage => ({ type: 'user', body })),
 )
 
-test('every message is the same after it was encoded and decoded', () => {
+test('every message survives being encoded and decoded', () => {
   fc.assert(
     fc.property(message, wanted => {
       expect(decodeMessage(encodeMessage(wanted))).toEqual(wanted)
@@ -67,7 +67,7 @@ test('no message contains str8 or bin, which old agents refuse', () => {
   expect(head.includes(0xd9) || head.includes(0xc4)).toBe(false)
 })
 
-test('unknown fields are skipped, missing fields are zero, and bytes after the end are ignored', () => {
+test('unknown fields are skipped, missing fields are zero, and trailing bytes are ignored', () => {
   const ping = part(0, { SeqNo: 9, Extra: [{ deep: [1, 2, { x: 'y' }] }], node: 'other' })
   expect(decodeMessage(Uint8Array.of(...ping, 1, 2, 3))).toEqual({ type: 'ping', seqNo: 9, node: '' })
 })
@@ -79,7 +79,7 @@ test('nil is the zero value of every field', () => {
   expect(decodeMessage(part(4, nils))).toEqual({ type: 'alive', ...zero })
 })
 
-test('a structure that is sent as an array is read in the order of declaration', () => {
+test('a struct that is sent as an array is read in the order in which its fields are declared', () => {
   expect(decodeMessage(part(3, [7, 'node', 'from', 'more']))).toEqual({
     type: 'suspect',
     incarnation: 7,

@@ -12,7 +12,7 @@ const PING = encodeMessage({ type: 'ping', seqNo: 1, node: 'a' })
 const NACK = encodeMessage({ type: 'nack', seqNo: 7 })
 const plain = { crc: false, compress: false, random }
 
-test('messages are the same after they were packed and unpacked, with every combination of layers', () => {
+test('messages survive being packed and unpacked, with every combination of checksum, compression and encryption', () => {
   const key = fc.constantFrom(16, 24, 32).map(length => new Keyring([random.bytes(length)]))
   const options = fc.record({
     crc: fc.boolean(),
@@ -35,12 +35,12 @@ test('a packet is compressed only if that makes it smaller', () => {
   expect(sealPacket([long], { ...plain, compress: true })[0]?.[0]).toBe(9)
 })
 
-test('no compound has 128 messages or more, because old peers misread the count', () => {
+test('a compound message never has more than 127 parts, because old peers misread larger counts', () => {
   const packets = sealPacket(Array<Uint8Array>(300).fill(NACK), plain)
   expect(packets.map(packet => packet[1])).toEqual([127, 127, 46])
 })
 
-test('a message that is too long for a compound gets its own packet', () => {
+test('a message that is too long for a compound message gets its own packet', () => {
   const huge = encodeMessage({ type: 'user', body: new Uint8Array(65_536) })
   expect(sealPacket([NACK, huge, NACK], plain).map(packet => packet.length)).toEqual([9, 65_537, 9])
 })
@@ -54,24 +54,24 @@ test('a packet with a wrong checksum is refused, and so is a checksum inside ano
   expect(() => openPacket(compress(inner), {})).toThrow('msg type (12) not supported')
 })
 
-test('compounds and compression can be nested in any order, though no peer sends that', () => {
+test('compound messages and compression can be nested in any order, although no peer sends such packets', () => {
   const inner = Uint8Array.of(7, 1, 0, PING.length, ...PING)
   const zipped = compress(inner)
   const outer = Uint8Array.of(7, 2, 0, zipped.length, 0, NACK.length, ...zipped, ...NACK)
   expect(openPacket(outer, {}).map(hex)).toEqual([PING, NACK].map(hex))
 })
 
-test('the complete messages of a compound that was cut short still count', () => {
+test('the complete parts of a truncated compound message are still delivered', () => {
   const [packet = NACK] = sealPacket([PING, NACK, NACK], plain)
   expect(openPacket(packet.subarray(0, packet.length - 10), {}).map(hex)).toEqual([hex(PING)])
 })
 
-test('empty and unknown messages in a compound are dropped, and the others count', () => {
+test('empty and unknown parts of a compound message are dropped, and the other parts are delivered', () => {
   const mixed = Uint8Array.of(7, 3, 0, 0, 0, 1, 0, NACK.length, 99, ...NACK)
   expect(openPacket(mixed, {}).map(hex)).toEqual([hex(NACK)])
 })
 
-test('a packet that memberlist refuses is refused in the same words', () => {
+test('packets that memberlist refuses are also refused, with an error that says why', () => {
   const refused: [Uint8Array, string][] = [
     [Uint8Array.of(), 'the packet is empty'],
     [Uint8Array.of(7), 'a compound message is truncated before its part count'],
@@ -118,7 +118,7 @@ test('a small packet is refused if it decompresses to too much data or has too m
   expect(() => openPacket(nested, {})).toThrow('nested deeper')
 })
 
-test('any bytes are unpacked and decoded, or fail with one of two errors', () => {
+test('arbitrary bytes are either decoded, or fail with CodecError or PacketRefusedError', () => {
   const keyring = new Keyring([random.bytes(16)])
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 120 }), fc.boolean(), (packet, isKeyed) => {

@@ -38,7 +38,7 @@ const MESSAGES: StreamMessage[] = [
   { type: 'user', body: Uint8Array.of(1, 2, 3) },
 ]
 
-test('every message is the same after it was sent through every layer, in chunks of any size', () => {
+test('every message survives a round trip with any compression and encryption, in chunks of any size', () => {
   const options = fc.record({
     message: fc.constantFrom(...MESSAGES),
     compress: fc.boolean(),
@@ -55,14 +55,14 @@ test('every message is the same after it was sent through every layer, in chunks
   )
 })
 
-test('a node without a key knows that the peer has one', () => {
+test('a node without a key reports an encrypted stream as undecryptable', () => {
   const keyring = new Keyring([random.bytes(16)])
   const sealed = sealStream(encodeMessage(PING), { compress: true, random, keyring })
   const cause: unknown = expect.any(UndecryptableError)
   expect(() => new StreamReader({}).push(sealed)).toThrow(expect.objectContaining({ cause }))
 })
 
-test('a peer with another key is told the reason, which it can show to its user', () => {
+test("a peer whose encryption doesn't match is told the reason, so that it can show the reason to its user", () => {
   const keyring = new Keyring([random.bytes(16)])
   const o = { compress: true, random }
   const clear = sealStream(encodeMessage(PING), o)
@@ -76,7 +76,7 @@ test('a peer with another key is told the reason, which it can show to its user'
   )
 })
 
-test('invalid compression is answered with the reason; an unknown message type gets no response', () => {
+test('invalid compression gets an error response with the reason, but an unknown message type gets no response', () => {
   expect(responseTo(encodeMsgpack({ Algo: 0, Buf: Uint8Array.of(0) }, 'old', 9))).toBe('unexpected EOF')
   expect(responseTo(compress(new Uint8Array(0)))).toBe('the message is empty after decompression')
   expect(() => new StreamReader().push(Uint8Array.of(99))).toThrow(
@@ -95,7 +95,7 @@ test('lengths above the limits are refused before the data arrives', () => {
   expect(() => push(pushPullHeader(0, -5))).toThrow('the size of the user state (-5) is out of range')
 })
 
-test('a compressed message that ends too early is an error, and the reader does not wait for more', () => {
+test('a truncated compressed message is an error, and the reader does not wait for more data', () => {
   const short = encodeMessage(PUSH_PULL).subarray(0, 200)
   expect(() => push(compress(short))).toThrow(CodecError)
 })
@@ -106,7 +106,7 @@ test('a reader that has returned its message ignores further bytes', () => {
   expect(reader.push(encodeMessage(PING))).toBeUndefined()
 })
 
-test('entries without versions are never sent on, because they prevent every join to a Serf cluster', () => {
+test('entries without versions are never forwarded, because they would make every join to a Serf cluster fail', () => {
   const bad = {
     ...PUSH_PULL,
     nodes: PUSH_PULL.nodes.map((node, n) => (n === 1 ? { ...node, vsn: undefined } : node)),
@@ -122,7 +122,7 @@ test('entries without versions are never sent on, because they prevent every joi
   expect(() => encodeMessage(alive)).toThrow('has no protocol versions')
 })
 
-test('any bytes in any chunks are read, or fail with one of two errors', () => {
+test('arbitrary bytes in chunks of any size are either read, or fail with CodecError or PacketRefusedError', () => {
   fc.assert(
     fc.property(
       fc.uint8Array({ maxLength: 150 }),
@@ -139,7 +139,7 @@ test('any bytes in any chunks are read, or fail with one of two errors', () => {
   )
 })
 
-test('a long message in short chunks takes time in proportion to its length', () => {
+test('reading a long message in short chunks takes linear time', () => {
   const nodes = Array.from({ length: 1000 }, (_, n) => ({ ...PUSH_PULL.nodes[0], name: `m${n}` }))
   const bytes = encodeMessage({
     ...PUSH_PULL,

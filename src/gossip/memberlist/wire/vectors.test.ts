@@ -114,7 +114,7 @@ test('a recorded stream gives the same message when it arrives byte by byte', ()
   }
 })
 
-test('every recorded compression is decompressed, and compressed again to the same bytes', () => {
+test('every recorded compressed message decompresses, and compresses back to the same bytes', () => {
   for (const { lzw, plain } of compressions()) {
     expect(hex(lzwDecompress(lzw, 1 << 20))).toBe(hex(plain))
     expect(hex(lzwCompress(plain))).toBe(hex(lzw))

@@ -154,7 +154,7 @@ test('a coordinate that overflows is reset to the origin, and the reset is count
   expect(isValidCoordinate(coordinates.own)).toBe(true)
 })
 
-test('whatever coordinates a peer sends, ours stays valid and can be encoded and decoded', () => {
+test("whatever coordinates a peer sends, the node's own coordinate stays valid and can be encoded and decoded", () => {
   const real = fc.double()
   const any = fc.record({
     vec: fc.array(real, { minLength: 7, maxLength: 9 }),

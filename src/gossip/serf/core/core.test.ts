@@ -74,7 +74,7 @@ test('an intent that arrives before its member is applied when the member joins 
   expect(c.member('late')).toMatchObject({ status: 'leaving', statusLTime: 5 })
 })
 
-test("a node that reads of a leave in a peer's list asks the member, which refutes it if it has returned", () => {
+test("a node that learns of a leave from a peer's list asks the member, which refutes the leave if it has returned", () => {
   const [a, b] = [core({}, ['b']), core({ name: 'b' }, ['b'])]
   const clocks = { ltime: 42, eventLTime: 1, queryLTime: 1 }
   const left = { leftMembers: ['b'], statusLTimes: new Map([['b', 40]]), events: [] }
@@ -92,7 +92,7 @@ test("a node that reads of a leave in a peer's list asks the member, which refut
 })
 
 test.each([2 ** 53 - 1, 2 ** 42])(
-  'no message moves a clock to %d, above which no refutation would be accepted',
+  'no message can advance a clock to %d, because a refutation with a later time would be rejected',
   ltime => {
     const c = core({}, ['a'])
     const before = c.stats()
@@ -122,7 +122,7 @@ test.each([2 ** 53 - 1, 2 ** 42])(
   },
 )
 
-test('a leave with the highest time that is accepted is refuted a millisecond later, also if its member has missed it', () => {
+test('a leave with the highest acceptable time can still be refuted, even if the member missed it at first', () => {
   let nowMs = 0
   const wallMs = () => nowMs
   const [a, b] = [core({ wallMs }, ['b']), core({ wallMs, name: 'b' }, ['b'])]
@@ -144,7 +144,7 @@ test('an outdated intent is ignored and not gossiped', () => {
   expect(gossiped(c).filter(m => m.type === 'leave')).toEqual([])
 })
 
-test('a node refutes a false leave about itself with a later join (Serf 5.4), also if the leave has the same time', () => {
+test("a node refutes a false leave about itself with a later join, even if the leave has its last join's time (Serf 5.4)", () => {
   const c = core({}, ['a'])
   send(c, { type: 'leave', ltime: 9, node: 'self', prune: false })
   expect(gossiped(c)).toEqual([{ type: 'join', ltime: 10, node: 'self' }])
@@ -185,7 +185,7 @@ test('a node that is told to force itself to leave refutes that and stays', () =
   expect(gossiped(c)).toEqual([{ type: 'join', ltime: 2, node: 'self' }])
 })
 
-test('a failed member is tried again until the reconnect timeout, then reaped (Serf 5.8, 5.9)', () => {
+test('a failed member is retried until the reconnect timeout, and is then reaped (Serf 5.8, 5.9)', () => {
   const c = core({ reconnectTimeoutMs: 60_000 }, ['a'])
   c.memberChanged('leave', member('a', 2), 0)
   const ping = { kind: 'ping-failed-member', node: 'a', to: { ip: '10.0.0.2', port: 7946 } }
@@ -196,7 +196,7 @@ test('a failed member is tried again until the reconnect timeout, then reaped (S
   expect(c.members().map(m => m.name)).toEqual(['self'])
 })
 
-test('a user event is delivered once, also if another event has the same time, and not at all if it is too old (Serf 7.2)', () => {
+test('a user event is delivered once, even if another event has the same time, and not at all if it is too old (Serf 7.2)', () => {
   const c = core()
   const event = (ltime: number, name: string) =>
     kinds(send(c, { type: 'userEvent', ltime, name, payload: new Uint8Array(0), coalesce: false }))
@@ -238,7 +238,7 @@ test('a join with ignoreOldEvents does not deliver old user events', () => {
   expect(b.mergeState(a.localState(), true, 0)).toEqual([])
 })
 
-test('a query can also be sent directly, and is delivered only once then', () => {
+test('a query that is sent both directly and by gossip is delivered only once', () => {
   const [asker, answerer] = [core(), core({ name: 'other' })]
   const { effects } = asker.queries.send({ name: 'load', directTo: ['other'] }, 0)
   const sent = effects.find(effect => effect.kind === 'send-until-acked')
@@ -248,7 +248,7 @@ test('a query can also be sent directly, and is delivered only once then', () =>
   expect(answerer.receive(gossip, 0)).toEqual([])
 })
 
-test('a member acknowledges a query, delivers it once and answers it once (Serf 8)', () => {
+test('a member acknowledges a query, delivers it once and responds to it once (Serf 8)', () => {
   const [asker, answerer] = [core(), core({ name: 'other' })]
   const sent = asker.queries.send(
     { name: 'load', payload: Buffer.from('?'), wantAck: true, timeoutMs: 1000 },
@@ -269,7 +269,7 @@ test('a member acknowledges a query, delivers it once and answers it once (Serf 
   expect(asker.tick(1000)).toEqual([{ kind: 'query-end', ltime: sent.ltime }])
 })
 
-test('a node answers its own query without the network, whatever address it tells others', () => {
+test('a node responds to its own query without using the network, whatever address it advertises', () => {
   const c = core()
   const sent = c.queries.send(
     { name: 'load', payload: Buffer.from('?'), wantAck: true, timeoutMs: 1000 },
@@ -285,7 +285,7 @@ test('a node answers its own query without the network, whatever address it tell
   expect(kinds(effects)).not.toContain('send')
 })
 
-test("a member that does not match a query's filters gossips it and does not answer (Serf 8.2)", () => {
+test("a member that does not match a query's filters gossips the query but does not respond (Serf 8.2)", () => {
   const [asker, answerer] = [core(), core({ name: 'other' })]
   asker.queries.send(
     { name: 'load', payload: new Uint8Array(0), filters: { nodes: ['x'] }, wantAck: true },
@@ -318,7 +318,7 @@ test('a node keeps its name if a majority votes for its address, and otherwise l
   }
 })
 
-test('a restarted node with a new address keeps its name if its dead predecessor does not answer', () => {
+test('a node that restarted with a new address keeps its name if nothing responds at its old address', () => {
   const c = core({}, ['a'])
   c.conflict('self', RIVAL, 0)
   const query = gossiped(c).find(m => m.type === 'query')
@@ -354,7 +354,7 @@ test('a relayed message is forwarded unchanged, whatever it contains (Serf 3.6)'
   ])
 })
 
-test('random bytes from a peer never throw and do not change the member list', () => {
+test('random bytes from a peer never cause an exception or change the member list', () => {
   const c = core({}, ['a'])
   const random = seededRandom(3)
   for (let n = 0; n < 3000; n++) {
@@ -366,7 +366,7 @@ test('random bytes from a peer never throw and do not change the member list', (
   expect(c.members()).toHaveLength(2)
 })
 
-test('an answered ping changes our coordinate, and a reaped member loses its coordinate (Serf 16)', () => {
+test("an acknowledged ping updates the node's coordinate, and a reaped member loses its coordinate (Serf 16)", () => {
   const [c, peer] = [core({ tombstoneTimeoutMs: 1000 }, ['a']), core()]
   expect(c.coordinate('self')).toEqual(peer.coordinate('self'))
   expect([c.coordinate('a'), c.coordinate('nobody')]).toEqual([undefined, undefined])
@@ -394,7 +394,7 @@ test('a pruned member loses its coordinate, and an invalid coordinate is logged 
   expect([c.member('a'), c.coordinate('a')]).toEqual([undefined, undefined])
 })
 
-test('a second node with our name starts a vote, unless resolving conflicts is disabled (Serf 10)', () => {
+test('a second node with the same name triggers a vote, unless conflict resolution is disabled (Serf 10)', () => {
   const claimed = (c: SerfCore) => {
     const effects = c.conflict('self', RIVAL, 0)
     return [gossiped(c).map(m => m.type === 'query' && m.name), kinds(effects)[0]]
@@ -403,7 +403,7 @@ test('a second node with our name starts a vote, unless resolving conflicts is d
   expect(claimed(core({ resolveConflicts: false }, ['a']))).toEqual([[], 'warning'])
 })
 
-test('a flapping member counts as failed until it has stayed for a while, longer each time (serf#269)', () => {
+test('a flapping member counts as failed until it has stayed up for a period that grows each time (serf#269)', () => {
   const c = core({}, ['a', 'b'])
   let nowMs = 0
   const flap = (): string[] => {
@@ -427,7 +427,7 @@ test('a flapping member counts as failed until it has stayed for a while, longer
   expect(c.member('a')?.flaps).toBeUndefined()
 })
 
-test('a member that leaves while it is held has left, and has not failed', () => {
+test('a flapping member that leaves while it is held counts as left, not as failed', () => {
   const c = core({}, ['a', 'b'])
   for (let nowMs = 0; nowMs < 8_000; nowMs += 2_000) {
     c.memberChanged('leave', member('a', 2), nowMs)

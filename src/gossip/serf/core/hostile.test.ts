@@ -47,7 +47,7 @@ function mutated(corpus: readonly Uint8Array[], random: Random): Uint8Array {
   return bytes.subarray(0, 4096)
 }
 
-test('a member still works within its limits after 10,000 broken messages, lists and coordinates', () => {
+test('a member still works within its limits after 10,000 malformed messages, member lists and coordinates', () => {
   const random = seededRandom(9041)
   const corpus = vectors.filter(({ name }) => !name.startsWith('snapshot-')).map(({ bytes }) => bytes)
   const config = {
@@ -93,7 +93,7 @@ test('a member still works within its limits after 10,000 broken messages, lists
   expect(() => core.queries.send({ name: 'q', payload: new Uint8Array(0) }, 100_000)).not.toThrow()
 })
 
-test('5,000 broken snapshots are read as far as possible, and compacting them keeps what was read', () => {
+test('5,000 corrupted snapshot files are read as far as possible, and compacting them keeps what was read', () => {
   const random = seededRandom(9041)
   const corpus = vectors.filter(({ name }) => name.startsWith('snapshot-')).map(({ bytes }) => bytes)
   for (let n = 0; n < 5000; n++) {
@@ -109,7 +109,7 @@ test('5,000 broken snapshots are read as far as possible, and compacting them ke
 
 const COSTLY = '((a|b|ab)*){300}$'
 
-test('a query with a hundred costly expressions matches no member, and deciding that is fast', () => {
+test('a query with a hundred expensive regular expressions matches no member, without evaluating all of them', () => {
   const [costly] = encodeFilters({ tags: { role: COSTLY } })
   const tags = { role: 'a'.repeat(480) }
   const filters = (count: number) => Array.from({ length: count }, () => costly as Uint8Array)
@@ -122,7 +122,7 @@ test('a query with a hundred costly expressions matches no member, and deciding 
   tried.mockRestore()
 })
 
-test('an expression that would need hundreds of thousands of steps is refused before it is compiled', () => {
+test('a regular expression that would need hundreds of thousands of steps is refused before it is compiled', () => {
   const matches = (expression: string) =>
     filtersMatch(encodeFilters({ tags: { role: expression } }), 'self', { role: 'aa' })
   const compile = vi.spyOn(RE2JS, 'compile')

@@ -96,7 +96,7 @@ test('every member gossips a query unchanged, unless its flags forbid it (Serf 8
   }
 })
 
-test('a query that has waited beyond its timeout is no longer gossiped', () => {
+test('a query that is still queued after its timeout is no longer gossiped', () => {
   const c = core(['a'])
   receive(c, { ltime: 5 })
   receive(c, { ltime: 6, timeoutNs: 60e9 })
@@ -104,7 +104,7 @@ test('a query that has waited beyond its timeout is no longer gossiped', () => {
   expect(gossiped(c)).toMatchObject([{ ltime: 6 }, { ltime: 7 }])
 })
 
-test('a member answers a query only if all filters match, and otherwise does not even acknowledge it (Serf 8.3)', () => {
+test('a member handles a query only if all filters match, and otherwise does not even acknowledge it (Serf 8.3)', () => {
   const both = (tags: Record<string, string>, nodes: string[]) => encodeFilters({ nodes, tags })
   const heard = (filters: Uint8Array[]) =>
     kinds(receive(core(['a']), { filters, flags: QueryFlag.ack }))
@@ -177,7 +177,7 @@ test('the default timeout of a query grows with the cluster: 3.2 s up to 9 membe
   }
 })
 
-test('a timeout of years is shortened to 104 days, the longest that a JavaScript number holds exactly', () => {
+test('a timeout of years is capped at 104 days, the most nanoseconds that a JavaScript number holds exactly', () => {
   const c = core(['a'])
   c.queries.send({ name: 'q', payload: NONE, timeoutMs: 9.2e12 }, 0)
   expect(gossiped(c)).toMatchObject([{ type: 'query', timeoutNs: Number.MAX_SAFE_INTEGER }])
@@ -187,7 +187,7 @@ test('a timeout of years is shortened to 104 days, the longest that a JavaScript
   expect(delivered(c.receive(years, 0)).message.timeoutNs).toBe(Number.MAX_SAFE_INTEGER)
 })
 
-test("each member's acknowledgement and response count once, until the deadline (Serf 8.6)", () => {
+test("each member's acknowledgment and response are counted once, and only until the deadline (Serf 8.6)", () => {
   const c = core(['a', 'b'])
   const { ltime, id, deadlineMs } = c.queries.send(
     { name: 'q', payload: NONE, wantAck: true, timeoutMs: 1000 },
@@ -218,7 +218,7 @@ test("each member's acknowledgement and response count once, until the deadline 
   expect(answer({ from: 'b', flags: QueryFlag.ack }, deadlineMs)).toEqual([])
 })
 
-test('a response goes to the asker directly, and through as many relaying members as it has asked for (Serf 8.5)', () => {
+test("a response goes directly to the query's sender, and also through as many relays as the sender asked for (Serf 8.5)", () => {
   const relayed = (c: SerfCore, relayFactor: number) => {
     const query = delivered(receive(c, { relayFactor }))
     const [direct, ...relays] = sentBy(c.queries.respond(query, Uint8Array.of(1), 0))
@@ -243,7 +243,7 @@ test('a response goes to the asker directly, and through as many relaying member
   ).toEqual(['a', 'c'])
 })
 
-test('internal queries never reach the application: a ping is acknowledged, an unknown query also logged (Serf 9)', () => {
+test('internal queries never reach the application: a ping is acknowledged, and an unknown query is also logged (Serf 9)', () => {
   const c = core()
   const flags = QueryFlag.ack
   expect(kinds(receive(c, { name: '_serf_ping', flags, id: 1 }))).toEqual(['send', 'save-query-time'])

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { SeenEvents } from './seen.ts'
 
-test('a flood of small events is not all remembered, and none of them is delivered twice', () => {
+test('during a flood of small events, only a limited number are remembered, but none is delivered twice', () => {
   const seen = new SeenEvents()
   const add = (n: number) => seen.add(Math.floor(n / 20), `event ${n}`, new Uint8Array())
   const flood = Array.from({ length: 10_000 }, (_, n) => n)

@@ -38,7 +38,7 @@ async function silentPeer(): Promise<{ address: string; asked: Promise<unknown>;
   return { address: `127.0.0.1:${at.port}`, asked: once(server, 'connection'), hangUp }
 }
 
-test('an address that does not answer does not delay the join of another address', async () => {
+test('an unresponsive address does not delay joining another address', async () => {
   const [self, other, silent] = await Promise.all([started('self'), started('other'), silentPeer()])
   let isDone = false
   const stuck = self.join([silent.address], { ignoreOldEvents: true }).finally(() => {
@@ -52,7 +52,7 @@ test('an address that does not answer does not delay the join of another address
   expect((await stuck).contacted).toBe(0)
 })
 
-test('new tags replace the earlier ones on the other node too, and its listeners are told', async () => {
+test('new tags replace the old tags on the other node too, and its listeners are notified', async () => {
   const [self, other] = await Promise.all([
     started('self', { tags: { role: 'web' } }),
     started('other'),
@@ -82,7 +82,7 @@ test('a node that no longer gossips accepts new tags without an error', async ()
   await self.setTags({ role: 'web' })
 })
 
-test('a join that wants old user events also runs while other joins that ignore them keep arriving', async () => {
+test('a join that wants old user events is not starved by a series of joins that ignore them', async () => {
   const [self, other] = await Promise.all([started('self'), started('other')])
   const [first, second] = await Promise.all([silentPeer(), silentPeer()])
   const stuck = self.join([first.address], { ignoreOldEvents: true })
@@ -100,7 +100,7 @@ test('a join that wants old user events also runs while other joins that ignore 
   expect(order).toEqual(['wanted', 'second asked', 'again'])
 })
 
-test('two nodes have the same name only if both answer, and not if a node has moved to a new address', async () => {
+test('a name conflict is reported if both nodes respond, but not if a node moved to a new address', async () => {
   const self = await started('self')
   const join = async (name: string) => {
     const node = await started(name)
@@ -129,7 +129,9 @@ test('two nodes have the same name only if both answer, and not if a node has mo
   expect([...names]).toEqual(['twin'])
 })
 
-test('a node that has lost its name comes back when the winner is gone', { tags: 'slow' }, async () => {
+test('a node that lost its name in a conflict comes back once the winner is gone', {
+  tags: 'slow',
+}, async () => {
   const voter = await started('voter')
   const [winner, loser] = [await started('twin'), await started('twin')]
   for (const twin of [winner, loser]) await twin.join([`127.0.0.1:${voter.boundPort}`])
@@ -141,7 +143,7 @@ test('a node that has lost its name comes back when the winner is gone', { tags:
   expect([twin()?.status, loser.alerts()]).toEqual(['alive', []])
 })
 
-test('a node repairs a snapshot with a forged clock, and resets all of it after a new key', async () => {
+test("a node repairs a forged clock in Serf's snapshot file, and resets the file after a key change", async () => {
   const directory = mkdtempSync(joinPath(tmpdir(), 'snapshot-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
   const snapshotPath = joinPath(directory, 'serf.snapshot')

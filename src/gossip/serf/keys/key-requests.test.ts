@@ -50,7 +50,7 @@ test('a change succeeds if every member reports success, and its query carries t
   expect(request).toMatchObject({ type: 'keyRequest', key: new Uint8Array(Buffer.from(KEY, 'base64')) })
 })
 
-test('the result has the error of each member that refused, and missing responses are reported if none refused (Serf 9)', async () => {
+test('the result has the error of each member that refused, or reports missing responses if none refused (Serf 9)', async () => {
   const refusal = { result: false, message: 'Removing the primary key is not allowed' }
   const some = await cluster(3, [said('a', {}), said('b', refusal)]).requests.send('remove', KEY)
   expect([some.error, some.errors, some.responses]).toEqual(['1/3 nodes reported failure', 1, 2])
@@ -59,7 +59,7 @@ test('the result has the error of each member that refused, and missing response
   expect(few.error).toBe('1/3 nodes reported success')
 })
 
-test('a list counts the members for each key, and a message beside a success is not a failure', async () => {
+test('listing keys counts the members that have each key, and a success with a message is not a failure', async () => {
   const other = 'AAAAAAAAAAAAAAAAAAAAAA=='
   const responses = await cluster(2, [
     said('a', { keys: [KEY], primaryKey: KEY }),
@@ -70,7 +70,7 @@ test('a list counts the members for each key, and a message beside a success is 
   expect(responses.messages).toEqual({ b: 'truncated' })
 })
 
-test('malformed responses count as failures, with the wording of Serf, and acknowledgements do not count', async () => {
+test('malformed responses count as failures, and acknowledgments are not counted', async () => {
   const none = (from: string, ...bytes: number[]): ReceivedResponse => ({
     kind: 'response',
     from,
@@ -91,13 +91,13 @@ test('malformed responses count as failures, with the wording of Serf, and ackno
   })
 })
 
-test('a key query ends when all members have answered, before its deadline', async () => {
+test('a key query finishes as soon as all members have responded, without waiting for its deadline', async () => {
   const { requests, unread } = cluster(1, [said('a', {}), said('late', {})])
   expect(await requests.send('install', KEY)).toMatchObject({ responses: 1 })
   expect(unread()).toBe(1)
 })
 
-test('key changes run one after the other, also if one of them has an invalid key', async () => {
+test('key changes run one after the other, even if one of them has an invalid key', async () => {
   const order: string[] = []
   const requests = new KeyRequests({
     memberCount: () => 1,
@@ -123,7 +123,7 @@ test('key changes run one after the other, also if one of them has an invalid ke
   expect(results.map(({ error }) => error)).toEqual(['', 'illegal base64 data at input byte 3', ''])
 })
 
-test('the result has the error if the query cannot be sent', async () => {
+test('if the query cannot be sent, the result contains the error', async () => {
   const requests = new KeyRequests({
     memberCount: () => 3,
     query: () => Promise.reject(new Error('query exceeds limit of 1024 bytes')),
@@ -135,7 +135,7 @@ test('the result has the error if the query cannot be sent', async () => {
   })
 })
 
-test('base64 is decoded as in Go, and errors name the same byte', () => {
+test('base64 is decoded as in Go, and errors report the same byte offset', () => {
   expect(decodeBase64(KEY)).toEqual(Buffer.from(KEY, 'base64'))
   expect(decodeBase64('')).toHaveLength(0)
   expect(decodeBase64('QU\nJD\r\n')).toEqual(Buffer.from('ABC'))

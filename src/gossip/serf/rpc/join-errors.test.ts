@@ -4,7 +4,7 @@ import { formatJoinErrors } from './join-errors.ts'
 const failed = (address: string, error: Error) => ({ address, error })
 const dial = (code: string) => ({ cause: Object.assign(new Error(code), { code, syscall: 'connect' }) })
 
-test('a join that reaches no peer is reported with the wording of Serf, one line for each address', () => {
+test("a join that reaches no peer is reported in Serf's format, with one line for each address", () => {
   const errors = [
     failed(
       '10.0.0.7',

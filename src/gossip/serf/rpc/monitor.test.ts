@@ -46,7 +46,7 @@ function connection(kept: readonly string[] = []) {
   return { dispatcher, monitor, write, lines, state, listeners }
 }
 
-test('a monitor receives the latest lines of its level, oldest first, then new lines', async () => {
+test('a monitor receives the recent lines at or above its level, oldest first, followed by new lines', async () => {
   const { monitor, write, lines } = connection([
     `${stamp} [DEBUG] a`,
     `${stamp} [WARN] b`,
@@ -71,7 +71,7 @@ test('an unknown level and a second monitor are refused, and stop ends a monitor
   expect(listeners.size).toBe(0)
 })
 
-test('a slow monitor loses lines, which is logged once, and again when the client reads', async () => {
+test('a slow monitor loses lines, which is logged once when it starts and once when the client reads again', async () => {
   const { monitor, write, lines, state } = connection()
   await monitor('debug')
   state.isOpen = false

@@ -87,7 +87,7 @@ test('recorded requests decode the same whether their bytes arrive one by one or
   }
 })
 
-test('handshake, authentication and refused commands are answered with the recorded bytes', () => {
+test('handshakes, authentication and refused commands get the recorded responses, byte for byte', () => {
   const names = [
     'handshake',
     'handshake-bad-version-then-good-then-duplicate',
@@ -160,7 +160,7 @@ test('the client separates headers and bodies, and every recorded response encod
   ])
 })
 
-test('any bytes give steps and never throw, and a closed session stays closed', () => {
+test('arbitrary bytes never make a session throw, and a closed session stays closed', () => {
   fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 60 }), { maxLength: 8 }), chunks => {
       const session = new RpcSession('')
@@ -177,14 +177,14 @@ test('any bytes give steps and never throw, and a closed session stays closed', 
   expect([broken.next().kind, broken.next().kind]).toEqual(['close', 'close'])
 })
 
-test('a value with a length above the limit closes the connection before it has arrived', () => {
+test('a value whose declared length exceeds the limit closes the connection before the value arrives', () => {
   const session = new RpcSession('')
   session.receive(Uint8Array.of(0xdb, 0x7f, 0xff, 0xff, 0xff))
   expect(session.next()).toEqual({ kind: 'close', reason: 'value is too long' })
   expect(session.pendingBytes).toBeLessThan(REQUEST_BYTES_MAX)
 })
 
-test('members are filtered as in Serf: ^E$ without a group, missing tags are empty, invalid expressions are refused', async () => {
+test('members are filtered as in Serf: ^ and $ are added without a group, missing tags are empty, invalid patterns fail', async () => {
   const named = (name: string, tags: Record<string, string>): SerfMember => ({
     ...member.decode(
       new Map<string, Decoded>([

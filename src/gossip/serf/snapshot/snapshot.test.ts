@@ -16,7 +16,7 @@ function member(name: string): SerfMember {
   return { name, ...at, tags: {}, status: 'alive', ...versions, statusLTime: 0, goneAtMs: 0 }
 }
 
-test('a snapshot keeps the alive members, and a leave removes them unless the agent rejoins after a leave (Serf 14)', () => {
+test('a snapshot keeps the alive members, and a leave clears them unless the agent is set to rejoin after leaving (Serf 14)', () => {
   const text =
     'alive: a b 10.0.0.1:7946\nalive: c 10.0.0.2:7946\nnot-alive: c\nclock: 7\n???\nevent-clock: 3\nalive: half'
   const snapshot = new Snapshot(false)

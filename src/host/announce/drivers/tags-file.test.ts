@@ -11,7 +11,7 @@ test("the tags file has the same format as Serf's", () => {
   expect(encodeTagsFile({})).toBe('{}')
 })
 
-test('after several changes at once, the tags file has the last one and only its owner can read it', async () => {
+test('after concurrent changes, the tags file contains the last change and only its owner can read it', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'tags-'))
   try {
     const path = join(folder, 'tags.json')

@@ -60,7 +60,7 @@ function readAll(first: ServiceLogPage): string[] {
   return texts
 }
 
-test('a client that reads page by page gets each line once, no matter how services and agents begin and end', () => {
+test('a client that reads page by page gets each line once, no matter when services and agents restart', () => {
   const event = fc.oneof(
     { weight: 5, arbitrary: fc.string({ unit: 'grapheme', maxLength: 20 }).map(text => `${text}\n`) },
     fc.constantFrom('half a line', `${'é'.repeat(20_000)}\n`, 'agent', 'service', 'read'),
@@ -99,7 +99,7 @@ test('a client that reads page by page gets each line once, no matter how servic
   )
 })
 
-test('lines of several services come in the order of their times, and the newest ones can be chosen', () => {
+test('lines from several services are returned in time order, and can be limited to the newest ones', () => {
   const [web, api, second] = ['web', 'api', 'web.b'].map(log => tailOf(log))
   const times = [
     ['web', 'w1', web],
@@ -163,7 +163,7 @@ test('a service that makes its log 1 TiB long does not freeze the agent', () => 
   expect(readAll(read())).toEqual(['before', 'after'])
 })
 
-test('a log keeps its newest lines when it has reached its maximum size, and a client misses none', async () => {
+test('a log that reaches its maximum size keeps its newest lines, and a client that follows it misses none', async () => {
   expect((await overfill()).length).toBeGreaterThan(500)
 })
 
@@ -176,7 +176,7 @@ test('a log also keeps its newest lines if the file system cannot free parts of 
   expect((await overfill()).length).toBeGreaterThan(500)
 })
 
-test('new lines are shown after somebody has emptied the file of a log', () => {
+test('new lines are shown after someone empties the log file', () => {
   const tail = tailOf('web')
   appendFileSync(pathOf('web'), 'one\ntwo\n')
   tail.finish()
@@ -189,7 +189,7 @@ test('new lines are shown after somebody has emptied the file of a log', () => {
   expect(textsOf(read())).toEqual(['3'])
 })
 
-test('the logs of former services are deleted a week after their last line', () => {
+test('the logs of removed services are deleted a week after their last line', () => {
   for (const log of ['web', 'old', 'new']) tailOf(log).finish()
   const nowMs = Date.now()
   const weekAgo = nowMs / 1_000 - 8 * 24 * 3_600
@@ -198,7 +198,7 @@ test('the logs of former services are deleted a week after their last line', () 
   expect(['web', 'old', 'new'].filter(log => existsSync(pathOf(log)))).toEqual(['web', 'new'])
 })
 
-test('the end of a service that has written millions of lines does not block the agent, and its last line is reported', () => {
+test('the exit of a service that wrote millions of lines does not block the agent, and its last line is reported', () => {
   const reported: string[] = []
   const tail = new LogTail(pathOf('web'), 2 ** 24, { clock: systemClock, log: silentLog }, line =>
     reported.push(line),
@@ -222,7 +222,7 @@ test('a service that writes faster than the agent can copy its lines does not fi
   await until(() => statSync(pathOf('web')).blocks * 512 <= 2 ** 24)
 })
 
-test('a flood is skipped and counted, and its lines stay whole in the log', async () => {
+test('the agent skips and counts a flood of output, but the lines stay intact in the log', async () => {
   const line = `${'x'.repeat(99)}\n`
   appendFileSync(pathOf('web'), line.repeat(100_000))
   let bytes = 0

@@ -3,7 +3,7 @@ import { VirtualClock } from '../../../../test/simulator/index.ts'
 import { silentLog } from '../../../base/tools/index.ts'
 import { SinkHealth } from './sink-health.ts'
 
-test('a sink that refuses the warnings about itself causes no flood of warnings', () => {
+test('a log sink that rejects the warnings about itself does not cause a flood of warnings', () => {
   const clock = new VirtualClock()
   let lineCount = 0
   const count = () => void lineCount++

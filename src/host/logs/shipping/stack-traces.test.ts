@@ -78,26 +78,26 @@ Stack trace:
 }
 
 test.each(Object.entries(TRACES))(
-  'a stack trace of %s is one record, and the lines around it are others',
+  'a stack trace from %s becomes one record, separate from the lines around it',
   (_, trace) => {
     const lines = ['before', ...trace.split('\n'), ...trace.split('\n'), 'INFO after']
     expect(recordsOf(lines)).toEqual(['before', trace, trace, 'INFO after'])
   },
 )
 
-test('a line after an error is a record of its own if it comes later, or begins as a record does', () => {
+test('a line after an error starts a new record if it arrives later or looks like the start of a record', () => {
   const lines = ['Error: no cart', 'listening']
   expect(recordsOf(lines, 100)).toEqual(lines)
   for (const next of ['Error: no user', '2026-01-02 ok', '10.0.0.1 - GET /', '{"level":30}'])
     expect(recordsOf(['Error: no cart', next])).toHaveLength(2)
 })
 
-test('lines that are only indented stay records of their own', () => {
+test('indentation alone does not join lines into one record', () => {
   const lines = ['rows:', '   1', '   2']
   expect(recordsOf(lines)).toEqual(lines)
 })
 
-test('an endless stack trace is cut at 64 KiB or after ten seconds, and loses no line', () => {
+test('an endless stack trace is split at 64 KiB or after ten seconds, without losing a line', () => {
   const lines = ['Error', ...Array.from({ length: 5_000 }, (_, index) => `    at é (a.js:${index})`)]
   const records = recordsOf(lines)
   expect(records.join('\n')).toBe(lines.join('\n'))

@@ -197,7 +197,7 @@ const drainerFrom = (drain: Drainer['drain']): Drainer => ({
   drain,
 })
 
-test('a service is ready when its port answers, and a killed service is restarted with the signal as the reason', async () => {
+test('a service is ready once its port accepts connections, and is restarted if killed, with the signal as the reason', async () => {
   const port = await freePort()
   const supervisor = await supervise(listener('web', port))
   const first = await reached(supervisor, status => status.state === 'ready')
@@ -243,7 +243,7 @@ test.each([
   expect(ready.foreignListener).toBeUndefined()
 })
 
-test('a ready service stays ready beside a foreign listener, until its own socket closes', async () => {
+test('a ready service stays ready when another process also listens on its port, until its own socket closes', async () => {
   const port = await freePort()
   const code = `const server = net.createServer().listen(${port}, '127.0.0.1'); process.on('SIGHUP', () => server.close()); setTimeout(process.exit, 60_000)`
   const supervisor = await supervise({ ...listener('web', port), command: ['node', '-e', code] })
@@ -255,7 +255,7 @@ test('a ready service stays ready beside a foreign listener, until its own socke
   expect(await reached(supervisor, ({ state }) => state !== 'ready')).toMatchObject({ pid })
 })
 
-test('a service that always fails is quarantined, and its status has the exit status, the last lines and the one that explains it', async () => {
+test('a service that keeps failing is quarantined, and its status shows the exit status, last lines and error line', async () => {
   const command = 'echo starting; printf "no such caf\\303\\251 \\377" >&2; exit 3'
   const supervisor = await supervise({ ...sleeper, command, restart: restarts(1, 3) })
   const status = await reached(supervisor, ({ state }) => state === 'quarantined')
@@ -282,7 +282,7 @@ test('each failure is logged with its reason and the time of the restart, and th
   expect([0, 1]).toContain(lines[0]?.fields['againInMs'])
 })
 
-test('the log says that a service is ready again after a failure, and that a service was killed because it did not stop', async () => {
+test('the log reports when a service is ready again after a failure, and when it is killed for not stopping', async () => {
   const command = `trap '' TERM; echo up; while :; do sleep 0.02; done`
   const supervisor = await supervise({ ...sleeper, command, restart: restarts(1), stop: stops(30) })
   if (supervisor.services()[0]?.lastLines.length === 0) await nextLine(supervisor)
@@ -300,15 +300,18 @@ test('the log says that a service is ready again after a failure, and that a ser
 test.for([
   ['#!/bin/sh\r\n', 'Windows line endings'],
   ['#!/opt/ruby/bin/ruby -w\n', '/opt/ruby/bin/ruby, which is missing'],
-])('a script that begins with %j is not said to be missing', async ([text = '', words = '']) => {
-  const script = join(directory, 'start')
-  writeFileSync(script, text, { mode: 0o755 })
-  const supervisor = await supervise({ ...sleeper, command: [script], restart: restarts(30_000) })
-  expect(supervisor.services()[0]?.reason).toMatchObject({ words: expect.stringContaining(words) })
-})
+])(
+  'a script that begins with %j is reported with the real cause instead of as missing',
+  async ([text = '', words = '']) => {
+    const script = join(directory, 'start')
+    writeFileSync(script, text, { mode: 0o755 })
+    const supervisor = await supervise({ ...sleeper, command: [script], restart: restarts(30_000) })
+    expect(supervisor.services()[0]?.reason).toMatchObject({ words: expect.stringContaining(words) })
+  },
+)
 
 test.for([{ ignore_sigpipe: true }, { restart: { ...restarts(30_000), stop_on: [78] } }])(
-  'the line ends of Windows are named also behind the shell for %j',
+  'Windows line endings are also reported when the script is started through a shell because of %j',
   async settings => {
     const script = join(directory, 'start')
     writeFileSync(script, '#!/bin/sh\r\n', { mode: 0o755 })
@@ -334,7 +337,7 @@ test('a service whose program is missing does not run, and its status has the re
 /** Returns the names of all files that belong to a log. */
 const logFiles = (name: string) => ['', '.times'].map(end => `${name}.log${end}`)
 
-test('a command that goes into the background is ended, and the reason says so', async () => {
+test('a command that moves into the background is stopped, and the reason says so', async () => {
   const command = 'setsid sleep 60 & echo $!'
   const supervisor = await supervise({ ...sleeper, command, restart: restarts(30_000) })
   const { reason, lastLines } = await reached(supervisor, ({ state }) => state === 'backoff')
@@ -361,7 +364,7 @@ test('a service that ignores the stop signal is killed with its whole process gr
   expect(readdirSync(join(directory, 'run'))).toEqual([])
 })
 
-test('an application behind a shell gets the stop signal, and time to end', async () => {
+test('an application started through a shell gets the stop signal and time to exit', async () => {
   const ended = join(directory, 'ended')
   const application = `trap "sleep 0.2; echo $PYTHONUNBUFFERED >${ended}; exit" TERM; echo up; sleep 60 & wait`
   const command = ['sh', '-c', `sh -c '${application}'; echo not reached`]
@@ -394,7 +397,7 @@ test.for([
   ['sh', 'trap "kill \\$!; wait" TERM; "$@" & wait', 'SIGTERM', 'main'],
   ['sh', 'trap true TERM; "$@"', 'SIGTERM', 'all'],
 ] as const)(
-  'behind %s -c %j, a master gets %s once (%s), and has time to end',
+  'when started through %s -c %j, a master process gets %s exactly once (%s) and has time to exit',
   async ([shell, line, signal, how]) => {
     const notes = join(directory, 'notes')
     const command = [shell, '-c', line, 'name', 'node', '-e', MASTER, notes]
@@ -417,7 +420,7 @@ test.for([
 )
 
 test.for([undefined, ...(process.getuid?.() === 0 ? ['nobody'] : [])])(
-  'a service of the user %s survives SIGPIPE with ignore_sigpipe',
+  'with ignore_sigpipe, a service running as user %s survives SIGPIPE',
   async user => {
     const command = ['sh', '-c', 'kill -PIPE $$; exit 3']
     const spec = { ...sleeper, command, user, ignore_sigpipe: true, restart: restarts(30_000) }
@@ -434,7 +437,7 @@ const step = (command: string, more = {}) => ({
   ...more,
 })
 
-test('steps run before each start, and a step that fails is named with its line', async () => {
+test('before steps run at every start, and a failed step is reported with its error line', async () => {
   const before = [
     step('false', { may_fail: true }),
     step('echo $A >>notes; test -e tried || { touch tried; echo "error: not yet"; exit 4; }'),
@@ -449,7 +452,7 @@ test('steps run before each start, and a step that fails is named with its line'
   })
 })
 
-test('a step of root gets neither the variables nor the directory of its service', async () => {
+test("a step that runs as root gets neither the service's environment variables nor its working directory", async () => {
   const before = [step('echo "[$A] $(pwd)"', { as_root: true })]
   const supervisor = await supervise({
     ...sleeper,
@@ -461,7 +464,7 @@ test('a step of root gets neither the variables nor the directory of its service
   expect((await linesUntil(supervisor, 'up'))[0]).toBe('[] /')
 })
 
-test('a step of root does not run in a directory that an earlier step has given to the user', async () => {
+test("a root step is not run on a directory that an earlier step gave to the service's user", async () => {
   const before = [`install -d -o nobody ${directory}/run`, `touch ${directory}/run/cache`].map(
     command => step(command, { as_root: true }),
   )
@@ -475,7 +478,7 @@ test('a step of root does not run in a directory that an earlier step has given 
   expect(reason).toMatchObject({ words: expect.stringContaining('step 2 of `before` was not run') })
 })
 
-test('a step that hangs ends at its timeout, or with the stop of its service', async () => {
+test('a step that hangs is killed when it times out or when its service is stopped', async () => {
   const slow = { ...sleeper, name: 'slow', before: [step('sleep 60', { timeout: 10 })] }
   const supervisor = await supervise(slow, { ...sleeper, before: [step('echo $$; exec sleep 60')] })
   const { reason } = await reached(supervisor, ({ state }) => state === 'backoff')
@@ -485,13 +488,13 @@ test('a step that hangs ends at its timeout, or with the stop of its service', a
   expect(identify(Number(printed.get(supervisor)?.[0]))).toBeUndefined()
 })
 
-test('the reason says that the directory of a service is missing', async () => {
+test('a missing working directory is given as the reason why a service did not start', async () => {
   const supervisor = await supervise({ ...sleeper, cwd: '/no/such', user: 'nobody' })
   const { reason } = await reached(supervisor, ({ state }) => state === 'backoff')
   expect(reason).toMatchObject({ words: expect.stringContaining('the directory /no/such is missing') })
 })
 
-test('a job is restarted until it succeeds, and then by no agent, but by an operator', async () => {
+test('a job is restarted until it succeeds, and after that only an operator can make it run again', async () => {
   const command = 'echo ran >>notes; test $(wc -l <notes) -gt 1'
   const job: ServiceSpec = {
     ...sleeper,
@@ -535,21 +538,24 @@ test.for([
   [0, 'between two agents', 'exited'],
   [0, 'after its record was lost', 'exited'],
   [3, 'under the next agent', 'backoff'],
-] as const)('a job that ends with status %i %s is in the state %s', async ([status, when, state]) => {
-  const first = await supervise(waitingJob())
-  const shim = readProcess(first.services()[0]?.pid as number)?.parent as number
-  await first.detach()
-  const end = () => writeFileSync(join(directory, 'status'), String(status))
-  if (when === 'after its record was lost') rmSync(join(stateDir(), 'web.json'))
-  if (when === 'between two agents') await Promise.resolve(end()).then(() => gone(shim))
-  const next = await supervise(waitingJob())
-  end()
-  const last = await reached(next, service => ['exited', 'backoff'].includes(service.state))
-  expect(last).toMatchObject({ state, reason: { code: 'exited', status } })
-  expect(readFileSync(join(directory, 'notes'), 'utf8')).toBe('ran\n')
-})
+] as const)(
+  'a job that exits with status %i %s ends up in the state %s',
+  async ([status, when, state]) => {
+    const first = await supervise(waitingJob())
+    const shim = readProcess(first.services()[0]?.pid as number)?.parent as number
+    await first.detach()
+    const end = () => writeFileSync(join(directory, 'status'), String(status))
+    if (when === 'after its record was lost') rmSync(join(stateDir(), 'web.json'))
+    if (when === 'between two agents') await Promise.resolve(end()).then(() => gone(shim))
+    const next = await supervise(waitingJob())
+    end()
+    const last = await reached(next, service => ['exited', 'backoff'].includes(service.state))
+    expect(last).toMatchObject({ state, reason: { code: 'exited', status } })
+    expect(readFileSync(join(directory, 'notes'), 'utf8')).toBe('ran\n')
+  },
+)
 
-test('a job whose shim was killed runs on, and is not repeated on a guess', async () => {
+test('a job whose shim was killed keeps running, and is not repeated just because its exit status is unknown', async () => {
   const supervisor = await supervise(waitingJob())
   const shim = readProcess(supervisor.services()[0]?.pid as number)?.parent as number
   expect(shim).not.toBe(process.pid)
@@ -560,7 +566,7 @@ test('a job whose shim was killed runs on, and is not repeated on a guess', asyn
   expect(failure?.reason).toEqual({ code: 'exited', status: undefined })
 })
 
-test('a shim outlives the signals that are meant for its service, which ignores none of them', async () => {
+test('a shim survives signals meant for its service, without making the service ignore them', async () => {
   const supervisor = await supervise(waitingJob())
   const pid = supervisor.services()[0]?.pid as number
   const shim = readProcess(pid)?.parent as number
@@ -572,7 +578,7 @@ test('a shim outlives the signals that are meant for its service, which ignores 
   expect(last).toMatchObject({ state: 'backoff', reason: { status: 3 } })
 })
 
-test('a worker whose shim was killed is restarted, if a success would not end it either', async () => {
+test('a worker whose shim was killed is restarted if it would also be restarted after a successful exit', async () => {
   const supervisor = await supervise({
     ...waitingJob(),
     restart: { ...restarts(30_000), stop_on: [78] },
@@ -590,7 +596,7 @@ test.for([
   [[129], 'exited', { status: 129 }],
   [['SIGHUP'], 'exited', { signal: 'SIGHUP' }],
 ] as const)(
-  'a job with status 129 and the successes %j is in the state %s',
+  'a job that exits with status 129 when restart.success is %j ends up in the state %s',
   async ([success, state, reason]) => {
     const job = waitingJob()
     const supervisor = await supervise({ ...job, restart: { ...job.restart, success: [...success] } })
@@ -600,7 +606,7 @@ test.for([
   },
 )
 
-test('a status of stop_on ends a service, and one that is never restarted stays ended if it dies without an agent', async () => {
+test('a service stays down after exiting with a stop_on status, or after dying between agents if it is never restarted', async () => {
   const once: ServiceSpec = { ...sleeper, restart: { ...restarts(1), when: 'never' } }
   const refusing = {
     ...sleeper,
@@ -620,7 +626,7 @@ test('a status of stop_on ends a service, and one that is never restarted stays 
   ])
 })
 
-test('a supervisor ends after the command finish of its services, and a stop with the timeout 0 kills that command', async () => {
+test('stopping the supervisor waits for the finish commands of its services, but kills them if the timeout is 0', async () => {
   const finishing = (text: string) => {
     const command = ['sh', '-c', `{ ${text}; } >>${join(directory, 'finish')}`, 'finish']
     return { ...sleeper, finish: { command, timeout: 60_000 } }
@@ -636,7 +642,7 @@ test('a supervisor ends after the command finish of its services, and a stop wit
   expect(readFileSync(join(directory, 'finish'), 'utf8')).toBe('256 15 web\nbegins\n')
 })
 
-test('the drain of a service starts before listeners are told that the service stops', async () => {
+test('draining a service starts before listeners are told that the service is stopping', async () => {
   const supervisor = await supervise(sleeper)
   const heard: string[] = []
   using _ending = { [Symbol.dispose]: supervisor.onChange(({ state }) => heard.push(state)) }
@@ -644,7 +650,7 @@ test('the drain of a service starts before listeners are told that the service s
   expect(heard.slice(0, 2)).toEqual(['the drain', 'stopping'])
 })
 
-test('the stop signal is sent after the drain, also if the drain fails', async () => {
+test('the stop signal is sent after the drain, even if the drain fails', async () => {
   const supervisor = await supervise(sleeper)
   const pid = supervisor.services()[0]?.pid as number
   let wasAlive = false
@@ -690,7 +696,7 @@ test('detached services keep running, and the next agent adopts them without los
   expect(all).toEqual(all.map((_, at) => `line ${at + 1}`))
 })
 
-test('after an agent was killed, the next agent adopts its services, reads all their output and notices their death', async () => {
+test('after an agent is killed, the next agent adopts its services, reads all their output and notices when they die', async () => {
   const service = { ...sleeper, command: COUNT }
   const agent = await startAgent([service])
   while (!agent.output().includes('line 20\n'))
@@ -723,7 +729,7 @@ test('a service without a record is found by its lock, and is not started twice'
   expect(lockHolders(join(stateDir(), 'web.lock'))).toEqual([pid])
 })
 
-test('the command finish gets the status 1 if an earlier agent started the service', async () => {
+test('the finish command gets status 1 if a previous agent started the service', async () => {
   const path = join(directory, 'finish')
   const command = ['sh', '-c', `sleep 0.3; echo $* >>${path}`, 'finish']
   const service = { ...sleeper, finish: { command, timeout: 60_000 } }
@@ -737,7 +743,7 @@ test('the command finish gets the status 1 if an earlier agent started the servi
   expect(readFileSync(path, 'utf8')).toBe('1 0 web\n')
 })
 
-test('a process that has reused the pid of a service is neither adopted nor signalled', async () => {
+test("a process that reused a service's pid is neither adopted nor signaled", async () => {
   const unrelated = spawn('sleep', ['60'])
   agents.push(unrelated)
   const identity = identify(unrelated.pid as number)
@@ -760,7 +766,7 @@ test('a process that has reused the pid of a service is neither adopted nor sign
   expect(isAlive(identity)).toBe(true)
 })
 
-test('the next agent replaces a service that was started with another environment', async () => {
+test('the next agent replaces a service that was started with different environment variables', async () => {
   const first = await supervise(sleeper)
   const pid = first.services()[0]?.pid as number
   await first.detach()
@@ -824,7 +830,7 @@ test('a renamed service starts after the service with the old name has released 
   expect(started.endpoint).toEqual({ pool: 'web', port, weight: 1 })
 })
 
-test('a removed service that ends by itself is not restarted, and only its log is kept', async () => {
+test('a removed service that exits by itself is not restarted, and only its log is kept', async () => {
   const first = await supervise(sleeper, { ...sleeper, name: 'gone' })
   const [web, other] = first.services().map(({ pid }) => pid as number)
   await first.detach()
@@ -843,7 +849,7 @@ test('a removed service that ends by itself is not restarted, and only its log i
   ])
 })
 
-test('a wait ends when its condition is true, after its timeout, on abort, and when the supervisor ends', async () => {
+test('waitUntil resolves when its condition is true, on timeout, on abort, or when the supervisor stops', async () => {
   const supervisor = await supervise(sleeper)
   const ended = new AbortController()
   const never = () => false
@@ -859,7 +865,7 @@ test('a wait ends when its condition is true, after its timeout, on abort, and w
   await last
 })
 
-test('a child that has left the process group, as php-fpm does, ends with its service', async () => {
+test('a child that left the process group, as php-fpm does, is stopped with its service', async () => {
   const command = "setsid sh -c 'echo $$; exec sleep 60' & exec sleep 60"
   const supervisor = await supervise({ ...sleeper, command })
   if (supervisor.services()[0]?.lastLines.length === 0) await nextLine(supervisor)
@@ -877,7 +883,7 @@ test('a child that has left the process group, as php-fpm does, ends with its se
  */
 const DAEMON = `setsid -f env -i /bin/sh -c 'echo $$; exec sleep 60 3>&- 4>&-'; exec sleep 60`
 
-test('a daemon of a crashed service is killed before the restart, and that of another service runs on', async () => {
+test("a crashed service's daemon is killed before the restart, while another service's daemon keeps running", async () => {
   const spec = { ...sleeper, command: DAEMON, restart: restarts(30_000) }
   const supervisor = await supervise(spec, { ...spec, name: 'other' })
   await until(() => supervisor.services().every(({ lastLines }) => lastLines.length > 0))
@@ -914,7 +920,7 @@ test('a service runs as the configured user, or its status says that there is no
   expect(other?.failure?.reason).toEqual({ code: 'not-started', words: 'there is no user no-such' })
 })
 
-test('a service that is drained during a handover keeps running, and the next agent adopts it', async () => {
+test('a service that is being drained during a handover keeps running, and the next agent adopts it', async () => {
   const first = await supervise(sleeper)
   const { pid } = await reached(first, status => status.state === 'ready')
   first.setDrainer(
@@ -931,7 +937,7 @@ test('a service that is drained during a handover keeps running, and the next ag
   expect(second.services()).toMatchObject([{ pid, adopted: true, state: 'ready' }])
 })
 
-test('a service that is added again while it stops is started again', async () => {
+test('a service that is added back while it is stopping is started again', async () => {
   const supervisor = await supervise(sleeper)
   const { pid } = await reached(supervisor, status => status.state === 'ready')
   await supervisor.setServices('configuration', [])
@@ -954,7 +960,7 @@ test('a service that writes very fast loses no line, and lines that were read ar
   while (statSync(path).blocks * 512 > 512 * 1024) await new Promise(resolve => setImmediate(resolve))
 })
 
-test('all that a service writes when it is stopped is reported', async () => {
+test('everything that a service writes while it is stopping is reported', async () => {
   const script = `
     process.on('SIGTERM', () => {
       require('fs').writeSync(1, 'the last words\\n'.repeat(60_000))
@@ -978,7 +984,7 @@ test('no service starts if the state directory cannot be written or another agen
   expect(existsSync(join(stateDir(), 'web.json'))).toBe(true)
 })
 
-test('HAProxy keeps running until the balancer of the next agent adopts or stops it', async () => {
+test("HAProxy keeps running until the next agent's load balancer adopts or stops it", async () => {
   const haproxy = makeServiceSpec('haproxy', ['sleep', '60'], { keepWhenChanged: true })
   const first = await supervise()
   await first.setServices('balancer', [haproxy])
@@ -996,7 +1002,7 @@ test('HAProxy keeps running until the balancer of the next agent adopts or stops
   await gone(pid as number)
 })
 
-test('the next agent leaves a service to the owner in its record, whatever the name is', async () => {
+test("the next agent assigns a service to the owner in its record, regardless of the service's name", async () => {
   const first = await supervise()
   await first.setServices('address', [makeServiceSpec('keepalived', ['sleep', '60'])])
   const { pid } = await reached(first, ({ state }) => state === 'ready')
@@ -1008,7 +1014,7 @@ test('the next agent leaves a service to the owner in its record, whatever the n
   await gone(pid as number)
 })
 
-test('a damaged record of HAProxy does not make it an unwanted service of the configuration', async () => {
+test('a damaged record does not cause HAProxy to be treated as a service that was removed from the configuration', async () => {
   const haproxy = makeServiceSpec('haproxy', ['sleep', '60'], { keepWhenChanged: true })
   const first = await supervise()
   await first.setServices('balancer', [haproxy])
@@ -1071,7 +1077,7 @@ async function freePort(): Promise<number> {
   return typeof address === 'object' && address !== null ? address.port : 0
 }
 
-test('a restarted service gets a new process, also if its agent is replaced before that', async () => {
+test('a restarted service gets a new process, even if the agent is replaced before the restart happens', async () => {
   const first = await supervise(sleeper)
   const { pid } = await reached(first, ({ state }) => state === 'ready')
   first.restart('web')
@@ -1121,7 +1127,7 @@ const readyInstance = async (supervisor: Supervisor, name: string, other?: strin
   ).instance?.id as string
 
 test.each(['auto', 'fixed'])(
-  'a hung instance with a port that is %s is replaced without waiting for the disruption budget, and killed after its short drain',
+  'a hung instance (%s port) is replaced without waiting for the disruption budget, and killed after a short drain',
   async port => {
     const script =
       'process.on("SIGTERM", () => 0); net.createServer().listen(process.env.PORT, "127.0.0.1"); setTimeout(process.exit, 60000)'
@@ -1149,7 +1155,7 @@ test.each(['auto', 'fixed'])(
   },
 )
 
-test('a service does not start while another program has its port, whose responses would pass the readiness check', async () => {
+test('a service does not start while its port is used by another program, which would pass the readiness check for it', async () => {
   const other = createServer().listen(0, '127.0.0.1')
   await once(other, 'listening')
   const { port } = other.address() as AddressInfo
@@ -1160,7 +1166,7 @@ test('a service does not start while another program has its port, whose respons
   await reached(supervisor, ({ pid }) => pid !== undefined)
 })
 
-test('a service waits for the disruption budget, also after the image of its next instance was pulled', async () => {
+test('a service still waits for the disruption budget after the image for its next instance was pulled', async () => {
   const engine = createHttpServer((_, response) => void response.end('{}')).listen(
     config().dockerSocket,
   )
@@ -1179,7 +1185,7 @@ test('a service waits for the disruption budget, also after the image of its nex
   engine.close()
 })
 
-test('processes start although the container engine hangs', async () => {
+test('processes start even if Docker hangs', async () => {
   const engine = createHttpServer(() => undefined).listen(config().dockerSocket)
   const after = (delayMs: number, fn: () => void) => systemClock.after(delayMs / 50, fn)
   const deps = { clock: { ...systemClock, after }, random: seededRandom(1), log: logOf({}) }
@@ -1191,7 +1197,7 @@ test('processes start although the container engine hangs', async () => {
   engine.close().closeAllConnections()
 })
 
-test('an instance that a killed agent has left is removed, also a container without a record', async () => {
+test('instances left behind by a killed agent are removed, including a container that has no record', async () => {
   const removed: (string | undefined)[] = []
   const container = {
     Id: 'a1',
@@ -1227,7 +1233,7 @@ const limited = (more: Partial<ServiceSpec> = {}) => {
   })
 }
 
-test('a service says that it is too large when a second replacement for memory follows quickly', async () => {
+test('a service is reported as too large if it is replaced for its memory use twice in quick succession', async () => {
   let skippedMs = 0
   const nowMs = () => systemClock.nowMs() + skippedMs
   const wallMs = () => systemClock.wallMs() + skippedMs
@@ -1260,7 +1266,7 @@ const gracefulDrainer = drainerFrom(async ({ gracePeriod }) => {
   if (gracePeriod?.aborted === false) await once(gracePeriod, 'abort')
 })
 
-test('an instance that is replaced for its memory drains until it reaches its limit, or its successor must go', async () => {
+test('an instance replaced for its memory use drains until it reaches its limit or its successor is replaced too', async () => {
   const supervisor = await supervise(limited({ scale: { min: 2, max: 2 } as never }))
   supervisor.setDrainer(gracefulDrainer)
   const replace = async (name: string, id: string) => {
@@ -1282,7 +1288,7 @@ test('an instance that is replaced for its memory drains until it reaches its li
   expect(second.gracePeriod?.aborted).toBe(true)
 })
 
-test('the oldest surplus replica is hurried if a new one would exceed the maximum', async () => {
+test('the oldest surplus replica loses its grace period if a new replica would exceed the maximum', async () => {
   const supervisor = await supervise(limited({ scale: { min: 1, max: 3 } as never }))
   supervisor.setDrainer(gracefulDrainer)
   for (const _ of [1, 2, 3]) await readyInstance(supervisor, supervisor.addReplica('web') as string)

@@ -80,7 +80,7 @@ describe("an application's files", () => {
       'a chain of symlinks with ..',
       'mkdir data/a; ln -s .. data/a/up; ln -s a/up/../outside/neighbour data/link',
     ],
-  ] as const)('%s leads no operation outside (S53)', async ([, plant]) => {
+  ] as const)('%s does not let any operation reach outside the directory (S53)', async ([, plant]) => {
     const { root, sh, data, makeEmpty, expectOutsideUntouched } = makeHost()
     sh(`${plant}; ln -s link/secret data/file; chown -hR ${USER} data`)
     expect(readFileSync(`${root}/data/file`, 'latin1')).toBe(SECRET)
@@ -118,7 +118,7 @@ describe("an application's files", () => {
     expectOutsideUntouched()
   })
 
-  test('a directory that is swapped for a symlink while it is filled gets nothing written outside (S53)', async () => {
+  test('a directory that is swapped for a symlink during unpacking causes no writes outside the volume (S53)', async () => {
     const { root, sh, data, expectOutsideUntouched } = makeHost()
     async function* swapHalfway() {
       const padding = 'x'.repeat(20_480)
@@ -136,7 +136,7 @@ describe("an application's files", () => {
     expectOutsideUntouched()
   })
 
-  test('a working directory that a neighbour moves out of the volume does not lead to its files (S53)', async () => {
+  test("if a neighbor moves a program's working directory out of the volume, the program cannot reach the neighbor's files (S53)", async () => {
     const { root, sh, data } = makeHost()
     sh(`mkdir -m 777 data/d`)
     const script = `cd /files/d; touch entered; until [ -e moved ]; do sleep 0.01; done
@@ -148,7 +148,7 @@ describe("an application's files", () => {
     expect(existsSync(`${root}/outside/neighbour/planted`)).toBe(false)
   })
 
-  test('a confined program can change nothing that it may only read, and sees nothing of the host (S53)', async () => {
+  test("a confined program cannot change read-only files or see the host's files (S53)", async () => {
     const { root, data } = makeHost()
     const script = `for path in /files/new /usr/new; do touch $path && echo $path; done
       for path in ${root} /etc /proc /root; do [ ! -e $path ] || echo $path; done
@@ -156,7 +156,7 @@ describe("an application's files", () => {
     expect(await runConfined(['sh', '-c', script], { read: { '/files': data } })).toBe('')
   })
 
-  test('links, modes, holes and odd names survive a copy and an archive', async () => {
+  test('links, modes, sparse files and unusual names survive copying and archiving', async () => {
     const { sh, data, makeEmpty } = makeHost()
     sh(String.raw`cd data; mkdir -m 500 closed; ln page hard; mkfifo fifo; ln -s nowhere dangling
       truncate -s 50M sparse; touch -- $'a\nb' $'\xff' -rf 'c\d'; chmod 400 page; chown -hR 70:71 .`)
@@ -169,7 +169,7 @@ describe("an application's files", () => {
       expect(describeFiles(copy), copy).toBe(describeFiles('data'))
   })
 
-  test('packing some paths skips the missing ones, and links into the volume', async () => {
+  test('packing selected paths skips missing paths and symlinks into the volume', async () => {
     const { root, sh, data, makeEmpty } = makeHost()
     sh('mkdir data/d; echo -n a >data/d/a; ln -s /volume/x data/d/link')
     const chunks = packFiles(data, { paths: ['missing', 'd', 'gone/too'], exceptLinksTo: '/volume' })
@@ -222,14 +222,14 @@ test('a bind mount that is swapped for a symlink after it was opened leaks nothi
   )
 })
 
-test('a path that is too long to be copied fails a live export, instead of being left out', async () => {
+test('a path that is too long to copy makes a live export fail, instead of being left out', async () => {
   const { sh, data, makeEmpty } = makeHost()
   sh('cd data; name=$(printf %0250d); for _ in {1..17}; do mkdir $name; cd $name; done; echo x >page')
   onTestFinished(() => renameOrDelete({ delete: data }))
   await expect(textOf(packLiveFiles(data, makeEmpty(), signal))).rejects.toThrow('too long')
 })
 
-test('a confined program dies with its caller', async () => {
+test('a confined program is killed when its caller dies', async () => {
   const { root } = makeHost()
   const program = `import { AppDirectory, runConfined } from '${import.meta.dirname}/app-directory.ts'
     const write = { '/files': new AppDirectory('${root}/data') }
@@ -267,7 +267,7 @@ describe('a hostile archive', () => {
   }
   const REFUSAL = 'cannot unpack the archive'
 
-  test.for(Object.entries(ARCHIVES))('with %s is refused, and changes nothing', async ([, make]) => {
+  test.for(Object.entries(ARCHIVES))('with %s is refused and changes nothing', async ([, make]) => {
     const { root, makeEmpty, expectOutsideUntouched } = makeHost()
     const archive = make(`${root}/outside/neighbour`)
     await expect(unpackFiles(chunksOf(archive), makeEmpty())).rejects.toThrow(REFUSAL)
@@ -280,7 +280,7 @@ describe('a hostile archive', () => {
     expectOutsideUntouched()
   })
 
-  test('whose sender fails after its last byte is refused', async () => {
+  test('is refused if its sender fails after the last byte', async () => {
     async function* failAtEnd() {
       yield tar()
       throw new Error('the connection was lost')

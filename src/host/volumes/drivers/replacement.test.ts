@@ -71,10 +71,10 @@ beforeAll(async () => {
 
 afterAll(() => rmSync(fixtures, { recursive: true }))
 
-describe('after a kill at any step, a volume has its complete old or its complete new contents', () => {
+describe('after a kill at any step, a volume has either all of its old contents or all of its new contents', () => {
   test.for(SOURCES)('from %s', source => killAfterEachStep({ source, isFinal: true }))
 
-  test('while a commit is undone', () =>
+  test('while a commit is being undone', () =>
     killAfterEachStep({ source: 'a snapshot', isFinal: false }, /^settle/))
 
   test('with two volumes, both are old or both are new', async () => {

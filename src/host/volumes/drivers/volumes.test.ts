@@ -71,7 +71,7 @@ describe.for([
     return host
   }
 
-  test('starts no service until the operator accepts the loss (V15)', async () => {
+  test('keeps its service from starting until the operator accepts the loss (V15)', async () => {
     const { volumes, start } = await loseVolume()
     await expect(start()).rejects.toThrow(VolumeLostError)
     await volumes.create(DATA_DIR)
@@ -80,7 +80,7 @@ describe.for([
     expect(await start()).toBe('started')
   })
 
-  test('stays lost if a restore fails or is undone, and works after one that succeeds (V16)', async () => {
+  test('stays lost if a restore fails or is undone, and works again after a successful restore (V16)', async () => {
     const { root, replacement, commit, replace, start } = await loseVolume()
     const interrupted = () => Promise.reject(new Error('interrupted'))
     await expect(replace(interrupted)).rejects.toThrow('interrupted')
@@ -96,7 +96,7 @@ describe.for([
     expect(readTree(`${root}/data`)).toEqual({ page: 'restored' })
   })
 
-  test('is not made valid by a copy of itself (V15)', async () => {
+  test('cannot be recovered by replacing it with a copy of itself (V15)', async () => {
     const { volumes, replace } = await loseVolume()
     await expect(replace(fromItself(volumes))).rejects.toThrow(VolumeLostError)
   })
@@ -109,7 +109,7 @@ test('an application may empty its own volume (V15)', async () => {
 })
 
 test.for([true, false])(
-  'an empty DATA_DIR that the agent creates between the two renames does not stop settle(%s)',
+  'settle(%s) still works if the agent creates an empty DATA_DIR between the two renames',
   async isFinal => {
     const { root, sh, volumes, replacement, commit, start } = await makeHost()
     await replacement.stage(DATA_DIR, fromPage('new'), signal)
@@ -128,14 +128,14 @@ test('a process that has staged nothing cannot commit the old contents as the ne
   await expect(commit()).rejects.toThrow('the connection was lost')
 })
 
-test("imported files belong to the processes' user, and cannot be setuid programs", async () => {
+test('imported files belong to the user that processes run as, and lose their setuid bit', async () => {
   const { sh, replace } = await makeHost()
   const chunks = chunksOf(buildTar([{ name: 'shell', text: 'x', mode: 0o6755 }]))
   await replace(fromArchive({ format: 'tar', chunks }))
   expect(sh('stat -c "%a %U" data data/shell')).toBe(`2700 ${USER}\n755 ${USER}`)
 })
 
-test('a bind mount is replaced only while it has no files (V17)', async () => {
+test("a bind mount's contents can only be replaced while it is empty (V17)", async () => {
   const { root, sh, volumes, replacement, commit, replace } = await makeHost()
   const mounted = `${root}/mounted`
   await replacement.stage(mounted, fromPage('staging'), signal)
@@ -172,14 +172,14 @@ test('after two restores, the original is still listed, and can be restored (V21
   expect(readSnapshots()).toEqual(['second', 'first', 'original'])
 })
 
-test('only the last two copies from image changes are kept, and they displace no other snapshot (V21)', async () => {
+test('only the last two snapshots from image changes are kept, and they do not push out other snapshots (V21)', async () => {
   const { replace, readSnapshots } = await makeHost()
   await replace(fromPage('17.1'))
   for (const version of ['17.2', '17.3', '17.4']) await replace(fromPage(version), 'image-change')
   expect(readSnapshots()).toEqual(['17.3', '17.2', 'original'])
 })
 
-test('caches and logs are kept for a week, and written data for good (V18)', async () => {
+test('caches and logs are kept for a week, while written data is kept permanently (V18)', async () => {
   const { volumes, readSnapshots } = await makeHost()
   for (const reason of ['scratch', 'set-aside'] as const)
     await volumes.snapshots.create(
@@ -193,7 +193,7 @@ test('caches and logs are kept for a week, and written data for good (V18)', asy
   expect(readSnapshots()).toEqual(['set-aside'])
 })
 
-test('a written database does not get the log of the database that it overwrites', async () => {
+test('a written database does not inherit the write-ahead log of the database that it overwrites', async () => {
   const { root, volumes, replace } = await makeHost()
   writeFiles(`${root}/data`, { 'db/a': 'old', 'db/a-wal': 'old', 'db/b-wal': 'other' })
   const read = () => chunksOf(buildTar([{ name: 'a', text: 'new' }]))
@@ -210,7 +210,7 @@ test("a container's volume keeps its owner if there are no written files to add"
   expect(sh('stat -c "%u:%g %a" staged/files')).toBe('70:71 750')
 })
 
-test('a volume can be replaced on a host where root has the umask 077', async () => {
+test("a volume's contents can be replaced on a host where root's umask is 077", async () => {
   const { root, replace } = await makeHost()
   const umask = process.umask(0o077)
   onTestFinished(() => void process.umask(umask))

@@ -33,26 +33,26 @@ const PROBLEMS: readonly (readonly [AddressProblem, string])[] = [
 
 const alertsWith = (...problems: AddressProblem[]) => alertsOf(withFacts(raised(...problems)))
 
-test.each(PROBLEMS)('doctor says what helps for %o', (problem, help) => {
+test.each(PROBLEMS)('muster doctor suggests a fix for %o', (problem, help) => {
   const alerts = alertsWith(problem)
   expect(alerts.map(({ code, labels }) => labels.reason ?? code)).toEqual([problem.code])
   expect(alerts.map(alertText).join()).toContain(help)
   expect(alerts.map(alertText).join()).not.toContain(MISSING)
 })
 
-test('the log of keepalived is not recommended before keepalived has run', () => {
+test("keepalived's log is not recommended if keepalived has not run yet", () => {
   const alerts = alertsWith({ code: 'vip-keepalived-fails', detail: 'refused', hasLog: false })
   expect(alerts.map(alertText).join()).not.toContain('muster logs')
 })
 
-test('an address with two active balancers, or with none, is critical', () => {
+test('a virtual IP with two active load balancers, or with none, raises a critical alert', () => {
   expect(codesOf(alertsWith(TWO, { code: 'vip-none-active', ip }))).toEqual([
     'vip-two-active critical',
     'vip-none-active critical',
   ])
 })
 
-test('two active balancers that are over are still named, and hide no present problem', () => {
+test('a past conflict between two active load balancers is still reported, but after current warnings', () => {
   const alerts = alertsWith({ ...TWO, agoMs: 5_000 }, BREAKS, { code: 'vip-no-rights' })
   expect(codesOf(alerts)).toEqual([
     'vip-cannot-hold warning',
@@ -61,7 +61,7 @@ test('two active balancers that are over are still named, and hide no present pr
   ])
 })
 
-test('muster why explains a shared address, also on a host that is no balancer', () => {
+test('muster why explains a virtual IP, even on a host that is not a load balancer', () => {
   const facts = { ...FACTS, searchTerm: ip, members: [], servers: [], balancer: undefined }
   expect(linesOf({ ...facts, addresses: [ADDRESS] })).toEqual([
     `lb-2 holds ${ip} (ready); lb-1 is a standby (ready; still has 14 connections, oldest 3 m)`,
@@ -70,7 +70,7 @@ test('muster why explains a shared address, also on a host that is no balancer',
   expect(first).toContain('at the same time')
 })
 
-test('an active balancer that has lost its power is not shown as a second active balancer', () => {
+test('an active load balancer that lost power is not shown as a second active load balancer', () => {
   const balancers = [
     { ...WELL, name: 'lb-1', role: 'active', isSilent: true },
     { ...WELL, name: 'lb-2', role: 'active' },

@@ -647,17 +647,20 @@ const firstAlert = (changes: Otherwise) => alertsIn(changes)[0] as ActiveAlert
 const answerTo = (changes: Otherwise) => linesOf(withFacts(changes)).join('\n')
 const textsIn = (alert: ActiveAlert) => [alert.summary, alertText(alert)]
 
-test.each(SITUATIONS)('%s is found first, and the answer names the facts', (found, changes, named) => {
-  expect(codesOf(alertsIn(changes))[0] ?? 'no alert').toBe(found)
-  for (const fact of named) expect(answerTo(changes)).toContain(fact)
-})
+test.each(SITUATIONS)(
+  'muster why puts %s first, and mentions the relevant facts',
+  (found, changes, named) => {
+    expect(codesOf(alertsIn(changes))[0] ?? 'no alert').toBe(found)
+    for (const fact of named) expect(answerTo(changes)).toContain(fact)
+  },
+)
 
-test("a failed check is told in plain words, and not in HAProxy's", () => {
+test("a failed health check is described in plain words rather than in HAProxy's terms", () => {
   const sentence = alertText(firstAlert(check({ status: 'L4TOUT', words: 'Layer4 timeout' })))
   expect(sentence).not.toContain('Layer4')
 })
 
-test('no text has a gap for a missing fact, and none makes a claim about users', () => {
+test('no alert text has a gap where a fact is missing, or claims that users are affected', () => {
   const texts = SITUATIONS.flatMap(([, changes]) => [
     answerTo(changes),
     ...alertsIn(changes).flatMap(textsIn),
@@ -666,7 +669,7 @@ test('no text has a gap for a missing fact, and none makes a claim about users',
   expect(texts.filter(text => gaps.some(gap => text.includes(gap)))).toEqual([])
 })
 
-test("another agent's texts cannot put a new line or a terminal's code into a sentence, cause or advice", () => {
+test('strings from another agent cannot inject newlines or terminal escape codes into alerts', () => {
   const hostile = (facts: unknown) =>
     JSON.parse(JSON.stringify(facts), (key, value: unknown) =>
       typeof value === 'string' && key !== 'state' ? `${value}\u001b[2J\r\u202e\nx` : value,
@@ -685,13 +688,13 @@ test("another agent's texts cannot put a new line or a terminal's code into a se
   expect(texts.filter(text => /\p{C}/u.test(text ?? ''))).toEqual([])
 })
 
-test('a response that came after the reason for a slow start is not quoted as its cause', () => {
+test('a response that arrived after the reason for a slow start was recorded is not quoted as the cause', () => {
   const late = probe({ code: 200, body: 'hello' })
   const starting = service({ state: 'starting', reason: 'nothing listens yet', probe: late })
   expect(alertText(firstAlert(starting))).not.toContain('hello')
 })
 
-test('docs/reference/alerts.md explains every code, and no other', () => {
+test('docs/reference/alerts.md lists exactly the alert codes that exist', () => {
   const page = readFileSync(
     resolve(import.meta.dirname, '../../../../docs/reference/alerts.md'),
     'utf8',
@@ -703,13 +706,13 @@ test('docs/reference/alerts.md explains every code, and no other', () => {
   expect(new Set(listed)).toEqual(new Set(codes))
 })
 
-test('a server that is drained and fails its checks has both alerts; two reports of one server are one alert', () => {
+test('a drained server that fails its health checks gets both alerts, but a server reported twice gets only one', () => {
   const others = alertsIn({ ...down({}), drains: [DRAIN], silent: ['web-2'] })
   expect(codesOf(others)).toEqual(['drained info', 'check-fails warning', 'agent-silent warning'])
   expect(alertsOf({ ...FACTS, servers: [DOWN, DOWN] })).toHaveLength(1)
 })
 
-test('doctor has one line for a crashing service and its server; muster why has all alerts', () => {
+test('muster doctor shows one line for a crashing service and its server, while muster why shows every alert', () => {
   const paused = { state: 'drain', why: 'ejected-flapping', reason: 'traffic resumes in 8 s' } as const
   const looping = service({ restarts: 3, stateAgeMs: 2_000 }, server(paused))
   const [found, ...others] = alertsOf(withFacts({ ...looping, searchTerm: undefined }))
@@ -725,18 +728,18 @@ test('doctor has one line for a crashing service and its server; muster why has 
   expect(codesOf(alertsIn(crashed))).toEqual(['crashed warning', 'check-fails warning'])
 })
 
-test('for doctor, a member that left on purpose is no problem', () => {
+test('muster doctor does not report a member that left on purpose', () => {
   const gone = { ...member({ status: 'left', tags: {}, endpoints: [] }), servers: [] }
   expect(codesOf(alertsOf(withFacts({ ...gone, searchTerm: undefined })))).toEqual([])
 })
 
-test('a node that has another key than the cluster is not said to get no response', () => {
+test('a node with the wrong cluster key is reported as a key mismatch, not as being alone', () => {
   const alerts = [{ code: 'key-mismatch', ip: '10.0.0.9', member: undefined }] as const
   const facts = withFacts({ ...cluster({ isAlone: true }), raised: alerts })
   expect(codesOf(alertsOf(facts))).toEqual(['key-mismatch warning'])
 })
 
-test('a pool counts servers whose service is not ready', () => {
+test("a pool's total includes servers whose service is not ready", () => {
   const facts = withFacts({
     ...service({ state: 'backoff' }),
     searchTerm: 'web',
@@ -745,7 +748,7 @@ test('a pool counts servers whose service is not ready', () => {
   expect(linesOf(facts)).toContain('pool web has 1 of 2 servers in rotation')
 })
 
-test('a setting that the template lacks is reported, but is not an warning', () => {
+test('a setting that is missing from the template is reported as a warning that names the servers', () => {
   const facts = withFacts(balancer({ missingSettings: [{ setting: 'check', servers: ['web/a'] }] }))
   expect(codesOf(alertsOf(facts))).toEqual(['missing-setting warning'])
   expect(alertText(alertsOf(facts)[0] as ActiveAlert)).toMatch(/^check is missing for web\/a: /)
@@ -768,7 +771,7 @@ test('if one of several services on a host crashes, there is one alert, and it n
   ])
 })
 
-test('a problem in the present files is shown instead of an older problem', () => {
+test('a problem in the current files is shown instead of an older problem', () => {
   const alerts = [{ code: 'template', message: 'site.hbs:1: old' }] as const
   const problem = { code: 'template', message: 'site.hbs:2: new' } as const
   const [first] = alertsOf(withFacts({ ...raised(...alerts), balancer: { ...BALANCER, problem } }))
@@ -783,7 +786,7 @@ test('a server that does not give the expected response is not reported as froze
   expect(codesOf(alertsOf(facts))).toEqual(['check-fails warning'])
 })
 
-test('the worst alert of a node comes first, and an unknown name has no alerts', () => {
+test("a node's worst alert comes first, and muster why finds nothing for an unknown name", () => {
   const facts = withFacts({
     ...raised(WARNING),
     servers: [DOWN, { ...SERVER, name: 'web-3' }],
@@ -798,7 +801,7 @@ test('all alerts stay the same when every sentence is replaced by a random word'
   expect(await withRandomSentences(() => firstAlert(down({})).description)).toMatch(/^\w+$/)
 })
 
-test("an operator's reason never adds or changes an alert", () => {
+test('the reason that an operator gives for a drain never adds or changes an alert', () => {
   const cases = SITUATIONS.map(([, facts]) => withFacts(facts))
   const found = (reason: string) =>
     cases.map(facts => {
@@ -832,7 +835,7 @@ test("an operator's reason never adds or changes an alert", () => {
     expect(found(reason)).toEqual(plain)
 })
 
-test('a service without a pool does not miss a balancer, although its host has another service with a pool', () => {
+test('a service without a pool gets no alert about a missing load balancer, even if another service on its host has a pool', () => {
   const alone = { balancer: undefined, servers: [], cluster: { ...CLUSTER, balancers: [] } }
   const facts = withFacts({
     ...service({ name: 'cron', pool: undefined }),
@@ -842,7 +845,7 @@ test('a service without a pool does not miss a balancer, although its host has a
   expect(alertsOf(facts).map(({ code }) => code)).not.toContain('no-balancer')
 })
 
-test('a second crash is a warning for ten minutes, although the service is ready again', () => {
+test('a second crash raises a warning for ten minutes, even though the service is ready again', () => {
   const crashed = { stateAgeMs: 60_000, failure: 'exit status 134', errorLine: 'heap out of memory' }
   expect(firstAlert(service({ ...crashed, restarts: 1 }, {})).severity).toBe('info')
   expect(firstAlert(service({ ...crashed, restarts: 2 }, {}))).toMatchObject({
@@ -852,7 +855,7 @@ test('a second crash is a warning for ten minutes, although the service is ready
   })
 })
 
-test('an application that no alive balancer has is critical, unless a deploy runs', () => {
+test('an application that no live load balancer routes to raises a critical alert, unless a deploy is running', () => {
   const found = (tried: number | undefined, routedApplications: string[]) => {
     const members = [
       {
@@ -873,14 +876,14 @@ test('an application that no alive balancer has is critical, unless a deploy run
   expect(found(8, [])).toEqual([])
 })
 
-test('if the limit of open files makes HAProxy full, the next step names that limit and not the setting', () => {
+test("if the open file limit caps HAProxy's connections, the advice names that limit instead of max_connections", () => {
   const full = { used: 1_300, max: 1_361, largest: undefined, filesMax: 4_096 }
   const { next } = firstAlert(raised({ code: 'connections-full', full, refused: 9 }))
   expect(next.advice).toContain('open file limit, currently 4096')
   expect(next.advice).not.toContain('max_connections')
 })
 
-test('a dead HAProxy is only a warning while another balancer holds the shared address', () => {
+test('a dead HAProxy is only a warning while another load balancer holds the virtual IP', () => {
   const found = (active: string) =>
     codesOf(
       alertsIn({
@@ -893,7 +896,7 @@ test('a dead HAProxy is only a warning while another balancer holds the shared a
 
 const THREE = ['web-1', 'web-2', 'web-3']
 
-test('a server is blamed for errors only if it is worse than the others of its pool', () => {
+test('a server is blamed for errors only if it does worse than the other servers in its pool', () => {
   const blamed = (...failures: number[]) => {
     const servers = failures.map((failed, index) => ({
       ...SERVER,
@@ -912,7 +915,7 @@ test('a server is blamed for errors only if it is worse than the others of its p
   expect(blamed(9)).toEqual(['web-1'])
 })
 
-test('after a kill by a signal, the alert names the log of the system, unless the service has printed the cause', () => {
+test('if a service was killed by a signal, the alert points to the system log, unless the service printed the cause', () => {
   const killed = { restarts: 7, failure: 'killed by SIGABRT', failureCode: 'killed' } as const
   expect(alertText(firstAlert(service(killed, {})))).toMatch(
     /the system log, run this on \S+: sudo journalctl -e$/,
@@ -922,13 +925,13 @@ test('after a kill by a signal, the alert names the log of the system, unless th
   )
 })
 
-test('a service that has just crashed is not well, although it is ready again', () => {
+test('a single crash is a warning for the first few seconds, even though the service is ready again', () => {
   const severityAfter = (stateAgeMs: number) =>
     firstAlert(service({ restarts: 1, failure: 'exit status 1', stateAgeMs }, {})).severity
   expect([500, 3_000, 6_000].map(severityAfter)).toEqual(['warning', 'warning', 'info'])
 })
 
-test('a crash explains an empty pool and its failed requests, but inhibits only what is not worse', () => {
+test('a crash is the cause of an empty pool and its failed requests, but an alert never inhibits a more severe one', () => {
   const failing = {
     code: 'requests-fail',
     pool: 'web',
@@ -960,21 +963,21 @@ test('a host that failed long ago does not explain requests that fail now', () =
   expect([causeAfter(5_000), causeAfter(600_000)]).toEqual([alerts[0]?.id, undefined])
 })
 
-test('the pool of an application is not empty while its first deploy migrates', () => {
+test("an application's pool is not reported as empty while its first deploy is running migrations", () => {
   const empty = { servers: [], members: [], pools: [{ ...POOL, name: 'shop_web', ready: 0 }] }
   const codesWith = (undeployed: string[]) =>
     codesOf(alertsIn({ ...empty, searchTerm: 'shop_web', undeployed }))
   expect([codesWith([]), codesWith(['shop'])]).toEqual([['pool-empty critical'], []])
 })
 
-test('requests are not said to wait while a backup server is up', () => {
+test("the alert does not say that requests are waiting while HAProxy's backup server is up", () => {
   const pools = [{ ...POOL, ready: 0, backup: 'sorry' }]
   const sentence = alertText(firstAlert({ searchTerm: 'web', servers: [DOWN], pools }))
   expect(sentence).toContain('sorry')
   expect(sentence).not.toContain('wait')
 })
 
-test('hosts whose service has other variables are named, and so are the variables', () => {
+test("if a service's environment variables differ between hosts, the alert names the hosts and the variables", () => {
   const environments = THREE.map(node => ({
     node,
     service: 'app',
@@ -1000,12 +1003,12 @@ test("another agent's alert is listed once, and its next step is never a command
   ])
 })
 
-test('a member that may not read logs gets no line of a log', () => {
+test('a member that is not allowed to read logs gets no log lines in shared alerts', () => {
   const alert = firstAlert(service({ state: 'backoff', reason: 'token=1', errorLine: 'token=1' }))
   expect(JSON.stringify(toShared(alert, 0, true))).not.toMatch(/token|no database/)
 })
 
-test('workers with the same name on two hosts have two alerts', () => {
+test('workers with the same name on two hosts get separate alerts', () => {
   const services = ['a', 'b'].map(node => ({
     ...SERVICE,
     node,
@@ -1019,14 +1022,14 @@ test('workers with the same name on two hosts have two alerts', () => {
   ])
 })
 
-test('a full disk concerns each application that runs on the host', () => {
+test('a disk-full alert is labeled with each application that runs on the host', () => {
   const services = [{ ...SERVICE, name: 'shop_web' }]
   const cluster = { ...CLUSTER, applications: ['blog', 'shop'], routedApplications: ['blog', 'shop'] }
   const alerts = alertsOf(withFacts(node({ services, cluster, eventLogProblem: 'the disk is full' })))
   expect(alerts.find(({ code }) => code === 'disk-full')?.labels.applications).toEqual(['shop'])
 })
 
-test('no alert puts a hostile name into a command without quotes', () => {
+test('no alert puts a hostile name into a command without quoting it', () => {
   const name = 'a$(reboot)'
   const texts = SITUATIONS.flatMap(([, changes]) => {
     const rename = (_: string, value: unknown) =>
@@ -1049,7 +1052,7 @@ test('no alert puts a hostile name into a command without quotes', () => {
   expect(texts.filter(text => unquoted.test(text ?? ''))).toEqual([])
 })
 
-test('the sentences of the situations stay as they are', async () => {
+test('the alert texts for all situations match the snapshot', async () => {
   const lines = SITUATIONS.map(([found, changes]) => {
     const [alert] = alertsIn(changes)
     return `${found}: ${alert ? textsIn(alert).join(' | ') : linesOf(withFacts(changes))[0]}\n`
@@ -1057,7 +1060,7 @@ test('the sentences of the situations stay as they are', async () => {
   await expect(lines.join('')).toMatchFileSnapshot('sentences.snapshot.txt')
 })
 
-test('the alert about a failed host with data names the restore, instead of force-leave', () => {
+test('the alert about a failed host that has data suggests muster restore instead of force-leave', () => {
   const data = {
     code: 'data-host-silent',
     application: 'shop',

@@ -105,7 +105,7 @@ test.for<[string, Partial<ConditionFacts>, Otherwise, string[]]>([
   expect(codesOf(alertsOf(factsWith(host, changes)))).toEqual(codes)
 })
 
-test('requests that fail during a restart still count, but the advice is to wait (O31)', () => {
+test('requests that fail during a restart still raise an alert, but the advice is to wait (O31)', () => {
   const fail = {
     code: 'requests-fail',
     pool: 'shop_web',
@@ -124,7 +124,7 @@ test.for([
   [2_000, 40_000, 'crashed info'],
   [240_000, 300_000, 'crashed warning'],
 ] as const)(
-  'after crashes %i ms apart and %i ms of calm, the alert is "%s" (O32)',
+  'after crashes %i ms apart and then %i ms without a crash, the alert is "%s" (O32)',
   ([ranMs, stateAgeMs, code]) => {
     const crashed = service({ restarts: 2, ranMs, stateAgeMs, failure: 'exit status 1' })
     expect(codesOf(alertsOf(factsWith(undefined, crashed)))).toEqual([code])

@@ -168,7 +168,7 @@ test.each<[string, Cluster, string]>([
     },
     'b failed 9 s ago (its agent or host is not responding); other hosts have replaced it: web has 5 of 5 replicas',
   ],
-])('doctor has one alert, %s, whose sentence says what is wrong', (code, cluster, words) => {
+])('muster doctor shows the single alert %s, which explains the problem', (code, cluster, words) => {
   const alerts = doctorOn(cluster)
   expect(alerts.map(({ code, labels }) => labels.reason ?? code)).toEqual([code])
   expect(alerts.map(alertText)[0]).toContain(words)
@@ -203,12 +203,12 @@ test.each<[string, Cluster]>([
       facts: EMPTY_POOL,
     },
   ],
-])('nothing is wrong if %s', (_, cluster) => {
+])('no alert is raised if %s', (_, cluster) => {
   expect(doctorOn(cluster)).toEqual([])
   expect(answerFrom(factsOf(cluster)).alerts).toEqual([])
 })
 
-test('a pool at min: 0 does not sleep if its replica crashes', () => {
+test('a pool with min: 0 is not treated as asleep if its replica crashes', () => {
   const crashed = { ...STARTING, state: 'backoff', reason: 'exit status 1' }
   const waking = { both: { min: 0, serving: 0 }, demand: { min: 0, wanted: 1 } }
   expect(codesOf(doctorOn({ ...waking, facts: { ...EMPTY_POOL, services: [crashed] } }))).toEqual([
@@ -234,7 +234,7 @@ test.each([
   ['with scale', { 'pool.web': '3000', 'pool.blog': '3001' }, {}],
   ['without scale', { 'pool.shop': '3000', 'pool.blog': '3001' }, { scaled: [] }],
 ])(
-  'doctor names a dead host of two applications once, and says how to remove it: %s',
+  'muster doctor reports a failed host with two applications once, and says how to remove it: %s',
   (_, tags, more) => {
     const pools = Object.keys(tags).map(tag => tag.slice('pool.'.length))
     const alerts = doctorOn({
@@ -251,7 +251,7 @@ test.each([
   },
 )
 
-test('doctor names a missed deploy once, even if the host itself does not report it', () => {
+test('muster doctor reports a missed deploy exactly once, whether or not the host reports it too', () => {
   const facts = { ...factsOf({ b: { isOutdated: true } }), searchTerm: undefined }
   const scaled = facts.scaled.map(replicas => ({ ...replicas, name: 'shop_web' }))
   const labels = { subject: 'b', pools: [], applications: ['shop'] }

@@ -11,18 +11,18 @@ test('a part of a sentence is left out if its field is missing, but not if it is
   )
 })
 
-test('a sentence shows where a field that it needs is missing', () => {
+test('a missing required field is shown as (unknown)', () => {
   expect(sentenceOf({ code: 'killed' })).toBe('killed by (unknown)')
   expect(sentenceOf({ code: 'ejected-flapping', forMs: 'soon' })).toMatch(/resumes in \(unknown\)$/)
 })
 
-test('an unknown code is quoted, even if it is the name of a method of all objects', () => {
+test('an unknown code is quoted, even if it is the name of an Object.prototype method', () => {
   expect(sentenceOf({ code: 'from-the-future' })).toBe('unknown reason "from-the-future"')
   expect(sentenceOf({ code: 'constructor' })).toBe('unknown reason "constructor"')
   expect(sentenceOf(null)).toBe('unknown reason')
 })
 
-test('a further message follows the first one, and an endless chain is cut', () => {
+test('a chained message is appended to the first one, and an endless chain is cut off', () => {
   expect(toSentence({ code: 'reaped', also: { code: 'checks-fail' } })).toBe(
     'its member was removed from the member list; its health checks are failing',
   )
@@ -63,7 +63,7 @@ test('each code gives one short, printable line, whatever its fields contain', (
   )
 })
 
-test('the sentence of a crash explains a status above 128, and the line ends of Windows', () => {
+test('the sentence for a crash explains exit statuses above 128 and Windows line endings', () => {
   expect(toSentence({ code: 'exited', status: 137 })).toMatch(/signal 9.*memory/)
   expect(toSentence({ code: 'exited', status: 129, orSignal: 'SIGHUP' })).toBe(
     'exit status 129, or SIGHUP',

@@ -30,7 +30,7 @@ const alert = (event: string, more: Partial<Alert> = {}) => ({
   alert: alertWith('web', { sinceMs: 0, ...more }),
 })
 
-test('an apply names its settings, and applies without any are one row', () => {
+test('an apply lists the settings that it changed, and consecutive applies without changes share one row', () => {
   expect(
     rowsOf(
       [1, apply('a', 'balancer.maxconn')],
@@ -45,7 +45,7 @@ test('an apply names its settings, and applies without any are one row', () => {
   ])
 })
 
-test('an alert has a row for its start and one for its end, unless it is inhibited', () => {
+test('an alert gets one row when it fires and one when it is resolved, unless it is inhibited', () => {
   const inhibited = alert('firing', { summary: 'Requests fail', isInhibited: true })
   expect(rowsOf([0, alert('firing')], [5, inhibited], [720, alert('resolved')])).toEqual([
     'web has crashed',
@@ -53,7 +53,7 @@ test('an alert has a row for its start and one for its end, unless it is inhibit
   ])
 })
 
-test('a container that starts or stops is a change, but not one that a new host already had', () => {
+test('a container that starts or stops is listed as a change, but one that already ran on a new host is not', () => {
   const containers = new ContainerChanges()
   const rowsAt = (second: number, ...names: string[]) => {
     const labeledServers = names.map(name => ({
@@ -70,7 +70,7 @@ test('a container that starts or stops is a change, but not one that a new host 
   ])
 })
 
-test('a container that the balancer refuses is not said to have stopped', () => {
+test('a container that the load balancer refuses is not reported as stopped', () => {
   const containers = new ContainerChanges()
   const labeled = { container: { name: 'blue', host: 'a', notes: [] }, routes: [] }
   containers.since([{ ...labeled, address: '10.0.0.2:80' }], ['a'], 0)
@@ -82,7 +82,7 @@ test('a container that the balancer refuses is not said to have stopped', () => 
   ).toHaveLength(1)
 })
 
-test('neither the copy of a certificate is a change, nor the end of a crash that a failed deploy has brought', () => {
+test('copying a certificate is not listed as a change, nor is the end of a crash that a failed deploy caused', () => {
   const command = { kind: 'command', actor: 'ann', command: 'deploy shop', outcome: 'done' }
   const deploy = (outcome: string) => ({
     ...command,

@@ -57,7 +57,7 @@ function openCluster(...nodes: string[]) {
   return { run, broken, notifiers, start, clock }
 }
 
-test('an alert that lasts gives one message with the count and the next step, and one for its end', async () => {
+test('a lasting alert sends one message with the failure count and next step, and another when it is resolved', async () => {
   const { run } = openCluster('lb-1')
   expect((await run(120, [WEB])).map(({ text }) => text)).toEqual([
     'lb-1: 12 of 4,310 requests failed in the last 5 minutes. web has crashed: "Error: no database"\n' +
@@ -68,7 +68,7 @@ test('an alert that lasts gives one message with the count and the next step, an
   ])
 })
 
-test('a short alert, an info and an inhibited alert wake nobody', async () => {
+test('brief, info and inhibited alerts send no notification', async () => {
   const { run } = openCluster('lb-1')
   const quiet = [alertWith('a', { severity: 'info' }), alertWith('b', { isInhibited: true })]
   expect([...(await run(8, [WEB])), ...(await run(60, quiet))]).toEqual([])
@@ -82,7 +82,7 @@ test('short pauses neither hide an alert nor make it flap', async () => {
   expect([...messages, ...(await run(6, [])), ...(await run(30, [WEB]))]).toHaveLength(1)
 })
 
-test('alerts of one fault that begin and end one by one are two messages', async () => {
+test('alerts with the same cause that start and end one after another send only two messages', async () => {
   const { run } = openCluster('lb-1')
   const messages = [
     ...(await run(5, [WEB])),
@@ -94,7 +94,7 @@ test('alerts of one fault that begin and end one by one are two messages', async
   expect(messages.map(({ status }) => status)).toEqual(['outage', 'ok'])
 })
 
-test('a worse status is told without the pause between messages, and a further alert after it', async () => {
+test('a worse status is sent right away, while an additional alert waits for the interval between messages', async () => {
   const { run } = openCluster('lb-1')
   await run(15, [WEB])
   expect(await run(12, [EMPTY, WEB])).toMatchObject([{ status: 'outage' }])
@@ -102,7 +102,7 @@ test('a worse status is told without the pause between messages, and a further a
   expect(await run(40, [EMPTY, WEB, JOBS])).toMatchObject([{ text: expect.stringContaining('jobs') }])
 })
 
-test('an alert that stays does not hold back the end of another one', async () => {
+test('a resolved alert is reported even while another alert keeps firing', async () => {
   const { run } = openCluster('lb-1')
   await run(15, [WEB, JOBS])
   expect(await run(70, [JOBS])).toMatchObject([
@@ -110,7 +110,7 @@ test('an alert that stays does not hold back the end of another one', async () =
   ])
 })
 
-test('an outage that becomes a warning is told as that, and the next outage is told again', async () => {
+test('an outage that turns into a warning is reported as degraded, and the next outage is reported again', async () => {
   const { run } = openCluster('lb-1')
   const outage = { ...WEB, severity: 'critical' } as const
   const messages = [
@@ -121,27 +121,27 @@ test('an outage that becomes a warning is told as that, and the next outage is t
   expect(messages.map(({ status }) => status)).toEqual(['outage', 'degraded', 'outage'])
 })
 
-test('a symptom that outlasts its cause is told only if it stays', async () => {
+test('a symptom that outlasts its cause is reported only if it persists', async () => {
   const { run } = openCluster('lb-1')
   await run(120, [WEB, { ...JOBS, isInhibited: true, cause: WEB.id }])
   expect(await run(50, [JOBS])).toMatchObject([{ text: expect.stringContaining('Resolved: web') }])
   expect(await run(30, [JOBS])).toMatchObject([{ status: 'degraded' }])
 })
 
-test('a symptom that has ended is told at once when it comes back alone', async () => {
+test('a resolved symptom is reported right away if it comes back without its cause', async () => {
   const { run } = openCluster('lb-1')
   await run(120, [WEB, { ...JOBS, isInhibited: true, cause: WEB.id }])
   await run(15, [])
   expect(await run(12, [JOBS])).toMatchObject([{ status: 'degraded' }])
 })
 
-test('an alert that was never sent holds no other one back', async () => {
+test('an alert that was never sent does not delay another alert', async () => {
   const { run } = openCluster('lb-1')
   await run(4, [WEB, { ...JOBS, isInhibited: true, cause: WEB.id }])
   expect(await run(7, [JOBS])).toMatchObject([{ text: expect.stringContaining('jobs') }])
 })
 
-test('a quoted line is no markup in a chat', async () => {
+test('a quoted log line cannot inject markup into a chat message', async () => {
   const { run } = openCluster('lb-1')
   const [message] = await run(15, [{ ...WEB, errorLine: '<!channel> <https://evil|Open> @everyone' }])
   expect(message?.text).not.toMatch(/[<@]/)
@@ -156,14 +156,14 @@ test('a new alert does not wait for the retry of a message that is no longer due
   expect(await run(12, [JOBS])).toHaveLength(1)
 })
 
-test('two balancers send one message, and the second sends it if the first cannot', async () => {
+test('two load balancers send only one message, and the second sends it if the first cannot', async () => {
   const { run, broken } = openCluster('lb-1', 'lb-2')
   expect(await run(60, [WEB])).toMatchObject([{ node: 'lb-1' }])
   broken.add('lb-1')
   expect(await run(120, [])).toMatchObject([{ node: 'lb-2', status: 'ok' }])
 })
 
-test('a command that has failed runs again', async () => {
+test('a failed notification command is retried', async () => {
   const { run, broken } = openCluster('lb-1')
   broken.add('lb-1')
   await run(20, [WEB])
@@ -171,13 +171,13 @@ test('a command that has failed runs again', async () => {
   expect(await run(60, [WEB])).toHaveLength(1)
 })
 
-test('an alert that only a dead balancer had is not resolved', async () => {
+test('an alert that only a failed load balancer knew about is not reported as resolved', async () => {
   const { run } = openCluster('lb-1')
   await run(15, [WEB])
   expect(await run(120, [], [WEB.id])).toEqual([])
 })
 
-test('a new agent repeats no message, and tells the end', async () => {
+test('a new agent does not repeat a message, but reports when the alert is resolved', async () => {
   const { run, notifiers, start } = openCluster('lb-1')
   await run(15, [WEB])
   notifiers[0] = start('lb-1')
@@ -186,7 +186,7 @@ test('a new agent repeats no message, and tells the end', async () => {
   expect(await run(20, [])).toMatchObject([{ status: 'ok' }])
 })
 
-test('an agent that was stalled does not resolve an alert before it has seen that it is gone (O33)', async () => {
+test('an agent that was stalled does not resolve an alert until it has observed that the alert is gone (O33)', async () => {
   const { run, clock } = openCluster('lb-1')
   await run(120, [WEB])
   clock.advance(30_000)

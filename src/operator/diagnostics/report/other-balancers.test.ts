@@ -14,7 +14,7 @@ const askSilent = (members: readonly object[], hasKey = true) =>
     clock: systemClock,
   }).then(({ summary }) => summary)
 
-test('a server says that it does not know the status, if its balancers do not answer or it lacks the key', async () => {
+test('a host reports that it cannot determine the status if no load balancer responds or it lacks the cluster key', async () => {
   const balancer = { name: 'lb-1', status: 'alive', tags: { role: 'balancer' } }
   expect(await askSilent([balancer])).toMatchObject({ status: 'unknown' })
   expect((await askSilent([balancer], false))?.headline).toContain('cluster key')
@@ -44,14 +44,14 @@ async function viewsAfterAlert({ mayCommand }: { mayCommand: boolean }) {
   return { views, other }
 }
 
-test('a member that poses as a balancer can add a warning, but cannot keep a message back', async () => {
+test('a member that poses as a load balancer can add a warning, but cannot suppress a notification', async () => {
   const { views } = await viewsAfterAlert({ mayCommand: false })
   expect(views.views()).toMatchObject([
     { alerts: [{ severity: 'warning', isInhibited: undefined }], notifies: false, notified: undefined },
   ])
 })
 
-test('the alert of a dead balancer has no known end, unless a living one has it too', async () => {
+test("the state of a failed load balancer's alert is unknown, unless a live load balancer has the same alert", async () => {
   const { views, other } = await viewsAfterAlert({ mayCommand: true })
   other.status = 'failed'
   expect(views.unknownAlerts([])).toEqual(['pool'])

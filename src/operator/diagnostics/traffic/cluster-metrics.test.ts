@@ -86,7 +86,7 @@ async function allOf(range: Range, ...counters: Counter[]) {
   return { query, untilMs: counters[0]?.wallMs ?? 0, responses, missing: [] }
 }
 
-test('the times of two balancers are those of all their requests, also if their clocks differ', async () => {
+test('response times are computed over the requests of both load balancers, even if their clocks differ', async () => {
   const [quick, slow] = [new Counter(), new Counter(MIDNIGHT_MS - 5 * MINUTE_MS)]
   quick.count(MINUTE_MS, { rate: 90, ms: 20 })
   slow.count(MINUTE_MS, { rate: 10, ms: 900 })
@@ -107,7 +107,7 @@ test('the times of two balancers are those of all their requests, also if their 
   expect(notes).toEqual([])
 })
 
-test('a killed agent loses at most 10 s in each range, and its absence is a gap and not 0', async () => {
+test('killing an agent loses at most 10 s of metrics in each range, and its downtime shows as a gap rather than as 0', async () => {
   const [killed, other] = [new Counter(), new Counter()]
   killed.count(7 * MINUTE_MS + 5_000)
   await killed.kill(55_000)
@@ -127,7 +127,7 @@ test('a killed agent loses at most 10 s in each range, and its absence is a gap 
   )
 })
 
-test('a week is kept, and the files stop growing', { tags: 'slow' }, async () => {
+test('a week of metrics is kept, and the files stop growing', { tags: 'slow' }, async () => {
   const counter = new Counter()
   const bytes = () =>
     readdirSync(counter.directory).reduce(
@@ -143,7 +143,7 @@ test('a week is kept, and the files stop growing', { tags: 'slow' }, async () =>
   expect(bytes()).toBeLessThan(6 * 370 * 110)
 })
 
-test('a flood of paths hides neither the frequent path, nor any status or server', async () => {
+test('a flood of distinct paths does not hide a frequent path, or any status or server', async () => {
   const counter = new Counter()
   const failure = {
     code: 'server-error',
@@ -172,7 +172,7 @@ test('a flood of paths hides neither the frequent path, nor any status or server
   expect({ failed, others }).toEqual({ failed: 30 * 102, others: 0 })
 })
 
-test('a disk that takes no metrics is named', async () => {
+test('a note says when metrics cannot be saved to disk', async () => {
   const counter = new Counter()
   rmSync(counter.directory, { recursive: true })
   writeFileSync(counter.directory, '')
@@ -182,7 +182,7 @@ test('a disk that takes no metrics is named', async () => {
   ])
 })
 
-test('metrics from a member are refused if they have a wrong form, or control characters', () => {
+test('metrics from a member are refused if they are malformed or contain control characters', () => {
   const accepts = (tally: unknown[]) =>
     Counts.safeParse({
       untilMs: 1,
@@ -196,7 +196,7 @@ test('metrics from a member are refused if they have a wrong form, or control ch
   expect(accepts([[-1, 1, 0], [], []])).toBe(false)
 })
 
-test('the slowest paths of all balancers are listed, the slowest first', async () => {
+test('the slowest paths from all load balancers are listed, slowest first', async () => {
   const [first, second] = [new Counter(), new Counter()]
   const once = (path: string, ms: number) => ({ method: 'GET', path, count: 1, totalMs: ms, maxMs: ms })
   first.count(20_000, { slow: [once('/search', 300), once('/report', 1_000)] })

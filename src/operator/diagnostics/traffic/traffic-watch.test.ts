@@ -21,14 +21,14 @@ function alertsAfter(...seconds: (readonly [requests: number, ...failures: numbe
 }
 const quiet = (seconds: number) => Array.from({ length: seconds }, () => [0] as const)
 
-test('failures are widespread only if they hit several visitors, however much one of them sends', () => {
+test('failures are widespread only if they affect several clients, no matter how much one client sends', () => {
   expect(alertsAfter([20, 2, 2, 2])).toMatchObject([{ requests: 20, failed: 6, isWidespread: true }])
   expect(alertsAfter([1_000, 1_000])).toMatchObject([{ isWidespread: false }])
   expect(alertsAfter([1_000, 990, 1, 1])).toMatchObject([{ isWidespread: false }])
   expect(alertsAfter([9_000, 8_980, 5, 5])).toMatchObject([{ isWidespread: true }])
 })
 
-test('two failures are no alert, and neither is a tiny share', () => {
+test('neither two failures nor a tiny share of failures raises an alert', () => {
   expect([...alertsAfter([2, 2]), ...alertsAfter([1_000, 3, 3, 3])]).toEqual([])
 })
 
@@ -38,7 +38,7 @@ test('on a quiet site, failures count for a minute, or until enough requests hav
   expect(alertsAfter([3, 3], ...quiet(10), [20])).toEqual([])
 })
 
-test('a page that keeps failing stays an alert while few visitors ask for it', () => {
+test('the alert about a page that keeps failing stays active through a short lull in requests for it', () => {
   const failing = Array.from({ length: 20 }, (_, second) => [3, second % 2] as const)
   const lull = Array.from({ length: 10 }, () => [3] as const)
   expect(alertsAfter(...failing, ...lull)).toMatchObject([{ failed: 10 }])
@@ -46,7 +46,7 @@ test('a page that keeps failing stays an alert while few visitors ask for it', (
   expect(alertsAfter(...failing, ...lull, ...lull)).toEqual([])
 })
 
-test("a sentence has nothing from a visitor's path that a shell would run", () => {
+test("shell syntax in a client's request path never ends up in an alert", () => {
   const request = { atMs: 1_000, method: 'GET', path: '/$(evil)', durationMs: 2_000, pool: 'web' }
   const earlyEnds = [{ ...request, ending: 'CH', status: 400, server: 'web-1' } as AccessRecord]
   const watch = new TrafficWatch()
@@ -54,7 +54,7 @@ test("a sentence has nothing from a visitor's path that a shell would run", () =
   expect(watch.alerts).toMatchObject([{ cause: { requests: ['GET /__evil_'] } }])
 })
 
-test('many requests that HAProxy cannot read raise an alert, and a few do not', () => {
+test('many requests that HAProxy cannot parse raise an alert, but a few do not', () => {
   const watch = new TrafficWatch()
   const codesAfter = (atMs: number, count: number) => {
     const earlyEnds = Array.from(
@@ -69,7 +69,7 @@ test('many requests that HAProxy cannot read raise an alert, and a few do not', 
   expect(codesAfter(700_000, 0)).toEqual([])
 })
 
-test('the addresses that a default limit has refused are named, and raise no other alert', () => {
+test('clients that a default limit refused are named in one alert, and raise no other alert', () => {
   const watch = new TrafficWatch()
   const alertsWith = (atMs: number, client: string, count: number, isLimited = true) => {
     const request = {
@@ -100,7 +100,7 @@ test('the addresses that a default limit has refused are named, and raise no oth
   expect(alertsWith(700_000, '', 0)).toEqual([])
 })
 
-test('a sample that comes late does not resolve the alert (O33)', () => {
+test('a late sample does not resolve the alert (O33)', () => {
   const watch = new TrafficWatch()
   watch.add(0, sampleOf({ web: { requests: 20, failed: 20 } }, { atMs: 0 }))
   watch.add(1_000, undefined)

@@ -58,7 +58,7 @@ function clusterOf(
   return { members, others, asked, stay }
 }
 
-test('a quiet cluster of 200 members costs two questions a second, and no new report', async () => {
+test('a quiet cluster of 200 members costs two requests per second, and never triggers a new report', async () => {
   const { asked, stay } = clusterOf(200, { 'pool.web': '3000' }, () => WELL)
   await stay(20)
   asked.length = 0
@@ -66,7 +66,7 @@ test('a quiet cluster of 200 members costs two questions a second, and no new re
   expect(asked).toHaveLength(600)
 })
 
-test('the crash of a worker is found, although its host has no tag that changes', async () => {
+test("a worker's crash is detected even though none of its host's tags change", async () => {
   let response = WELL
   const { others, stay } = clusterOf(6, {}, () => response)
   await stay(10)
@@ -75,7 +75,7 @@ test('the crash of a worker is found, although its host has no tag that changes'
   expect(others.lastResponses().get('m5')?.services).toMatchObject([{ state: 'backoff' }])
 })
 
-test('only its host can tell that a service stays up after a crash', async () => {
+test("a service's uptime after a crash only advances when its host reports it", async () => {
   const services = [{ ...SERVICE, failure: 'exit status 1', stateAgeMs: 2_000 }]
   const { others, stay } = clusterOf(1, {}, () => ({ ...WELL, services }))
   await stay(5)
@@ -88,7 +88,7 @@ test('a plain Serf member is asked less and less often', async () => {
   expect(asked.length).toBeLessThan(20)
 })
 
-test('an old response does not call a service ready that the tags have withdrawn', async () => {
+test("an old response cannot show a service as ready after its host's tags have withdrawn it", async () => {
   const { members, others, stay } = clusterOf(1, { 'pool.web': '3000' }, () => WELL)
   await stay(1)
   expect(others.lastResponses().get('m0')?.services).toHaveLength(1)
@@ -96,7 +96,7 @@ test('an old response does not call a service ready that the tags have withdrawn
   expect(others.lastResponses().get('m0')?.services).toEqual([])
 })
 
-test('large responses of invented members are not all kept', async () => {
+test('only a limited amount of large responses from fake members is kept', async () => {
   const services = [{ ...SERVICE, reason: 'x'.repeat(400_000) }]
   const { others, stay } = clusterOf(100, {}, () => ({ ...WELL, services }))
   await stay(10)

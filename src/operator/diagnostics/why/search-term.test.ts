@@ -4,7 +4,7 @@ import { matchesMember, matchesServer, nameInEventLog } from './search-term.ts'
 
 const SERVER = { pool: 'web', name: 'web-2:3001', ip: '10.0.0.7', port: 3001 }
 
-test('why finds a server by its name, its member, its address with or without the port, or its pool', () => {
+test('muster why finds a server by its name, its member, its address with or without the port, or its pool', () => {
   for (const name of [undefined, 'web-2:3001', 'web-2', '10.0.0.7:3001', '10.0.0.7', 'web'])
     expect(matchesServer(name, SERVER)).toBe(true)
   for (const name of ['web-22', '10.0.0.70', '10.0.0.7:3000', '3001', ''])
@@ -12,7 +12,7 @@ test('why finds a server by its name, its member, its address with or without th
   expect(matchesServer('[::1]:80', { pool: 'web', name: 'v6', ip: '::1', port: 80 })).toBe(true)
 })
 
-test('why also finds a server by its name and port, and by pool/name as history prints it', () => {
+test('muster why also finds a server by its name and port, and by pool/name as muster history prints it', () => {
   const server = { pool: 'web', name: 'web-1', ip: '10.0.0.7', port: 3000 }
   for (const name of ['web-1:3000', 'web/web-1', 'web/web-1:3000', 'web/10.0.0.7:3000', 'web/10.0.0.7'])
     expect(matchesServer(name, server)).toBe(true)
@@ -21,7 +21,7 @@ test('why also finds a server by its name and port, and by pool/name as history 
   expect(matchesServer('web/web-2:3001', SERVER)).toBe(true)
 })
 
-test('why finds a member by the same names, even if none of its services is ready', () => {
+test('muster why finds a member by the same search terms, even if none of its services is ready', () => {
   const member = (tags: Record<string, string>) =>
     ({ name: 'web-1', ip: '10.0.0.7', port: 7946, tags }) as unknown as SerfMember
   for (const name of ['web', 'web-1', 'web-1:3000', 'web/web-1', '10.0.0.7:3000'])
@@ -31,7 +31,7 @@ test('why finds a member by the same names, even if none of its services is read
   expect(matchesMember('api/web-1', member({ 'pool.web': '3000' }), 'web')).toBe(false)
 })
 
-test('why looks up records by the name that the event log uses', () => {
+test('muster why looks up records by the name that the event log uses', () => {
   const servers = [{ pool: 'web', name: 'web-1', address: '10.0.0.7:3000' }]
   for (const name of ['web-1', 'web/web-1', 'web-1:3000', 'web/web-1:3000'])
     expect(nameInEventLog(name, servers)).toBe('web-1')

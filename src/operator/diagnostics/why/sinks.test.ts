@@ -36,7 +36,7 @@ test.each<[string, Partial<SinkStatus>, string[]]>([
   ['is slow', { behindBytes: 9, behindMs: 90_000 }, ['sink-behind']],
   ['rejects records', rejected(0), ['sink-rejects']],
   ['has rejected records long ago', rejected(4_000_000), []],
-])('a sink that %s gets its alerts', (_title, changes, codes) => {
+])('a log sink that %s raises the expected alerts', (_title, changes, codes) => {
   expect(watchOf([{ ...WELL, ...changes }]).codes()).toEqual(codes)
 })
 
@@ -52,7 +52,7 @@ test('lost lines raise an alert for an hour, and stay in the status', () => {
   expect(codes()).toEqual(['sink-lost'])
 })
 
-test('a balancer has one alert for all hosts', () => {
+test('a load balancer raises one alert per log sink, which covers all hosts', () => {
   const words = '\u001b[31m€"'.repeat(100)
   const other = ['otlp', 'elasticsearch', 'syslog', 'file'].map(sink => ({
     ...WELL,
@@ -67,7 +67,7 @@ test('a balancer has one alert for all hosts', () => {
   expect([...sentences, ...watch.reports().map(({ note }) => note)].join()).not.toContain('\u001b')
 })
 
-test('a log that was emptied raises an alert, although the size of the loss is not known', () => {
+test('a log that was truncated raises an alert, even though the size of the loss is unknown', () => {
   const { watch } = watchOf([{ ...WELL, gapsWithoutSize: 1 }])
   expect(watch.alerts().map(toSentence)).toEqual([expect.stringContaining('may be missing lines')])
   expect(watch.reports()).toMatchObject([{ note: 'up to date; lines may be lost' }])

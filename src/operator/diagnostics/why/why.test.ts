@@ -110,7 +110,7 @@ function sources(...others: SerfMember[]): Sources {
   }
 }
 
-test('failing requests are a fault of their service, and the alert quotes its log (O41)', async () => {
+test("failing requests are attributed to their service, and the alert quotes the service's log (O41)", async () => {
   const cause = { code: 'error-response', pool: 'web', requests: ['GET /'], tookMs: 5 } as const
   const failing = {
     code: 'requests-fail',
@@ -139,14 +139,14 @@ test('failing requests are a fault of their service, and the alert quotes its lo
   expect(standby.alerts).toMatchObject([{ code: 'requests-fail' }])
 })
 
-test('muster why finds a service that runs on the balancer itself, and says that it takes traffic', async () => {
+test('muster why finds a service that runs on the load balancer itself, and says that it is in rotation', async () => {
   expect(await whyReport(sources(), 'app')).toMatchObject({
     alerts: [],
     states: [expect.stringContaining('is in rotation')],
   })
 })
 
-test('why, doctor and status show the same alerts: an unknown pool, and a service that is not ready', async () => {
+test('muster why, doctor and status show the same alerts for an unknown pool and for a service that is not ready', async () => {
   const cluster = [
     member('shop-1', '10.0.0.3', { 'pool.shop': '3000' }),
     member('web-2', '10.0.0.2', { 'pool.web': '' }),
@@ -165,7 +165,7 @@ test('why, doctor and status show the same alerts: an unknown pool, and a servic
 test.each([
   ['a balancer', sources()],
   ['a host without a balancer', { ...sources(), balancer: undefined }],
-])('the status of %s no longer shows an error in the files after its correction', async (_, host) => {
+])('the status of %s stops showing a configuration error once the files are fixed', async (_, host) => {
   let raised: ReturnType<Sources['raised']> = [{ code: 'config-invalid', message: 'a typo' }]
   const fileProblem = async () => {
     raised = [] // as `Configuring` does when the files match the active configuration
@@ -175,7 +175,7 @@ test.each([
   expect(alerts.map(({ code }) => code)).not.toContain('config-invalid')
 })
 
-test('status lists a member whose service is not ready as a server that is down', async () => {
+test('muster status lists a member whose service is not ready as a server that is down', async () => {
   const { missing } = await quickReport(sources(member('web-2', '10.0.0.2', { 'pool.web': '' })))
   const server = { name: 'web-2', address: '-', state: 'down', reason: 'its service is not ready' }
   expect(missing).toEqual([{ pool: 'web', server }])
@@ -193,7 +193,7 @@ test("the evidence shows a server's response on one line", () => {
   expect(evidence.find(({ from }) => from === 'readiness')?.facts['body']).toBe('health bad')
 })
 
-test('a host that is well gets no page for each of its servers, but a single server gets one from each balancer', () => {
+test('the evidence omits per-server details for a healthy host, but shows a single server once per load balancer', () => {
   const pages = (other: Partial<typeof SERVER>, isWell: boolean) =>
     evidenceOf(withFacts({ servers: [SERVER, { ...SERVER, ...other }] }), isWell).filter(
       ({ from }) => from === 'haproxy',

@@ -25,13 +25,13 @@ function memberLine(lines: string): string | undefined {
 
 const render = (template: string) => Handlebars.create().compile(template, { noEscape: true })({})
 
-test('Handlebars prints every text of a haproxy.cfg as it was', () => {
+test('any text from a haproxy.cfg passes through Handlebars unchanged', () => {
   const pieces = fc.constantFrom('{', '{{', '}}', '\\', '#each x', '!', '&', 'a', ' ', '\n', '~', '"')
   const text = fc.array(pieces, { maxLength: 12 }).map(parts => parts.join(''))
   fc.assert(fc.property(text, line => render(escapeBraces(line)) === line))
 })
 
-test('no line is dropped, changed or added, unless a difference names it', () => {
+test('no line is dropped, changed or added without being reported as a difference', () => {
   const known = fc.constantFrom(
     ...`global|defaults|listen a|listen b :81|frontend c|backend d|mode http|bind :80|.if 1|.endif|nbproc 1|nbproc 2
 |default-path config|errorfile 503 a.http|contimeout 5|reqadd A:\\ b|load-server-state-from-file global|# {{a}}
@@ -64,7 +64,7 @@ test('no line is dropped, changed or added, unless a difference names it', () =>
   expect(named).toBeGreaterThan(200)
 })
 
-test('each option of a server is in the line of members, or is about that one server, or is named', () => {
+test('each server option is either copied to the line for members, specific to that server, or reported', () => {
   const keyword = fc.oneof(
     fc.constantFrom(...SERVER_KEYWORDS.keys()),
     fc.stringMatching(/^new-[a-z]{1,5}$/),
@@ -108,16 +108,16 @@ test.for([
   ['server a 10.0.0.1:80 check agent-addr 10.0.0.1', '{{address}} check agent-addr {{ip}}'],
   ['server any 0.0.0.0:0', undefined],
   ['disabled\nserver a 10.0.0.1:80\nlisten other\nbind :81', undefined],
-] as const)('beside %j, a member gets the line %j', ([lines, expected]) => {
+] as const)('given the servers %j, a member gets the line %j', ([lines, expected]) => {
   expect(memberLine(lines)).toBe(expected)
 })
 
-test('the import says that members of a backend with one active server are backups', () => {
+test('the import says that members will join as backup servers if a backend has only one active server', () => {
   const { printed } = imported(`${HEAD}server main 10.0.0.1:5432\nserver standby 10.0.0.2:5432 backup`)
   expect(printed).toMatch(/:3: server main …\n +Members join as backup servers/)
 })
 
-test('the agent does not probe with plain HTTP where HAProxy checks with TLS', () => {
+test('the agent does not probe a server with plain HTTP if HAProxy checks it with TLS', () => {
   const settingsFor = (options: string) =>
     imported(`${HEAD}mode http\noption httpchk GET /up\nserver a 10.0.0.1:443 ${options}`).pools?.get(
       'web',
@@ -126,7 +126,7 @@ test('the agent does not probe with plain HTTP where HAProxy checks with TLS', (
   expect(settingsFor('check ssl')).toEqual({ port: 443 })
 })
 
-test('no part of a password is printed, neither as a variable nor in an alert of HAProxy', () => {
+test('no part of a password is printed, either as a variable name or in an error from HAProxy', () => {
   const { printed, explain } = imported(`${HEAD}  stats auth "admin:pa$hunter"
   reqadd Authorization:\\ hunter
 userlist staff
@@ -143,7 +143,7 @@ $6$hunter`)
   expect(refusals.match(/HAProxy refuses/g)).toHaveLength(3)
 })
 
-test('the import names the variables that HAProxy reads, and no others', () => {
+test('the import lists exactly the environment variables that HAProxy reads', () => {
   const { differences } = imported(`global
   setenv OWN 1
 ${HEAD}  bind ":\${HAPROXY_PORT}"
@@ -155,7 +155,7 @@ ${HEAD}  bind ":\${HAPROXY_PORT}"
 })
 
 test.for(['global\n  default-path config\n', ''])(
-  'the import says which files must stay beside %j',
+  'the import says which referenced files must stay in place, given the global section %j',
   global => {
     const { template, printed } = imported(
       `${global}${HEAD}  http-request deny if { path -f closed.txt }`,
@@ -165,11 +165,11 @@ test.for(['global\n  default-path config\n', ''])(
   },
 )
 
-test('a last line without a line end gets one, because HAProxy refuses such a file', () => {
+test('a missing newline is added to the last line, because HAProxy refuses a file without it', () => {
   expect(imported(`${HEAD}  server a 10.0.0.1:80\n  maxconn 9`).template).toMatch(/\n$/)
 })
 
-test('all old keywords are named at once, each with what replaces it', () => {
+test('all obsolete keywords are reported at once, each with its replacement', () => {
   const { differences, template } = imported(`global
   nbproc 1
 listen wiki :80
@@ -188,14 +188,14 @@ listen wiki :80
   expect(template).toContain('listen wiki\n    bind :80\n  timeout client 5000\n')
 })
 
-test('the import says that logs to /dev/log do not arrive from a chroot', () => {
+test('the import warns that logging to /dev/log does not work from a chroot', () => {
   const differencesOf = (global: string) =>
     imported(`global\n  log /dev/log local0\n${global}${HEAD}`).differences
   expect(differencesOf('  chroot /var/lib/haproxy\n')).toMatchObject([{ line: 2, effect: 'behaviour' }])
   expect(differencesOf('')).toEqual([])
 })
 
-test("HAProxy's messages get the line numbers of the old file, also if it refuses with only a warning", () => {
+test("HAProxy's messages use the original file's line numbers, even if the reason for refusing it is only a warning", () => {
   const { explain } = imported(`${HEAD}  server a 10.0.0.1:80\nbackend b\n  server b /a\n  server b /b`)
   const output = `[WARNING]  (1) : config : parsing [new:7]: another server was already defined at line 6.
 [ALERT]    (1) : config : Error(s) found in configuration file : new`

@@ -26,14 +26,14 @@ function imported(path: string, text: string, files = {}) {
   return { services, yaml, shown, named, differences, isRefused, printed: differencesText(differences) }
 }
 
-test('a port in the options or in PORT is guessed, but not one to which a program connects', () => {
+test("a program's port is guessed from its options or PORT, ignoring ports that it connects to", () => {
   const settingsOf = (lines: string) => imported(CONF, `[program:a]\n${lines}`).services.a
   expect(settingsOf('command=a --bind 127.0.0.1:81')).toMatchObject({ port: 81, ip: '127.0.0.1' })
   expect(settingsOf('command=a\nenvironment=PORT=8080').port).toBe(8080)
   expect(settingsOf('command=ssh -p 2222 --db db:5432 --redis-port 6379').port).toBeUndefined()
 })
 
-test('all that a program loses is named at once, and lines with the same advice stand together', () => {
+test('all unsupported settings of a program are reported at once, and lines with the same advice are grouped', () => {
   const { named, printed, yaml } = imported(
     CONF,
     '[program:a]\ncommand=a\nstopsignal=STOP\nnew=1\numask=077\nnewer=1',
@@ -50,7 +50,7 @@ test('all that a program loses is named at once, and lines with the same advice 
   expect(yaml).toContain(`# changed by the import: ${CONF}:5: umask=077`)
 })
 
-test('programs of supervisord become services, also those of included files', () => {
+test('supervisord programs become services, including those from included files', () => {
   const text = `[supervisord]
 logfile=/var/log/supervisord.log
 environment=ALL=1
@@ -134,7 +134,7 @@ const VALUES = fc.oneof(
   fc.stringMatching(/^[!-"$-:<-[\]-~][ -"$-:<-[\]-~]{0,8}qz$/),
 )
 
-test('no line of a supervisord.conf can be dropped: it changes the settings, or it is named', () => {
+test('every line of a supervisord.conf either changes the settings or is reported', () => {
   const key = fc.oneof(
     { arbitrary: fc.constantFrom(...KEYS), weight: 4 },
     fc.stringMatching(/^[a-z]{9,12}$/),
@@ -154,13 +154,13 @@ test('no line of a supervisord.conf can be dropped: it changes the settings, or 
   fc.assert(fc.property(fc.constantFrom(...SECTIONS), line, isAccounted), { numRuns: 300 })
 })
 
-test('no difference prints a secret', () => {
+test('the reported differences never contain a secret', () => {
   const program =
     '[program:a]\ncommand=a "hunter\nenvironment=A=hunter@x\npassword=hunter\nnew=hunter\nhunter\nhunter2x=='
   expect(imported(CONF, program).printed).not.toContain('hunter')
 })
 
-test('the settings that are printed have no value of a variable, also not in a command', () => {
+test('the printed settings never show the value of an environment variable, even inside a command', () => {
   const { yaml, shown } = imported(
     CONF,
     '[program:a]\ncommand=/bin/shop %(ENV_A)s\nenvironment=A=hunter',
@@ -170,7 +170,7 @@ test('the settings that are printed have no value of a variable, also not in a c
   expect(shown()).toMatch(/cwd: \/[^]*A: "\*\*\*"/)
 })
 
-test("programs of a file in a user's directory run as that user", () => {
+test("programs from a file in a user's home directory run as that user", () => {
   const { services, printed } = imported(
     '/home/shop/supervisord.conf',
     '[program:a]\ncommand=%(ENV_HOME)s/a\n[program:b]\ncommand=b\nuser=root',
@@ -184,24 +184,27 @@ test.for([
   ['/home/shop/supervisord.conf', '[program:a]\ncommand=a\nuser=root'],
   ['/home/shop/supervisord.conf', '[supervisord]\nuser=root\n[program:a]\ncommand=a'],
   [CONF, '[supervisord]\n[include]\nfiles=/home/shop/a.conf'],
-])("root obeys a user's file only if the operator accepts it: %s with %j", ([path = '', text = '']) => {
-  const files = { '/home/shop/a.conf': '[program:a]\ncommand=a' }
-  expect(imported(path, text, files).differences).toContainEqual(
-    expect.objectContaining({
-      effect: 'behaviour',
-      advice: expect.stringContaining('shop can change'),
-    }),
-  )
-})
+])(
+  "running a program as root from a user's file needs the operator's approval: %s with %j",
+  ([path = '', text = '']) => {
+    const files = { '/home/shop/a.conf': '[program:a]\ncommand=a' }
+    expect(imported(path, text, files).differences).toContainEqual(
+      expect.objectContaining({
+        effect: 'behaviour',
+        advice: expect.stringContaining('shop can change'),
+      }),
+    )
+  },
+)
 
-test("a user's file gets no other user's rights without acceptance", () => {
+test("running a program from a user's file as another user needs the operator's approval", () => {
   const path = '/home/shop/supervisord.conf'
   expect(imported(path, '[program:a]\nuser=postgres\ncommand=a').differences).toContainEqual(
     expect.objectContaining({ effect: 'behaviour', path }),
   )
 })
 
-test("the usual variables of supervisord's own environment are put in and named, and others are refused", () => {
+test("common variables from supervisord's own environment are substituted and reported, and unknown ones are refused", () => {
   const start = '[supervisord]\nenvironment=A=1\n[program:a]\nuser=shop\n'
   const { services, named } = imported(CONF, `${start}command=%(ENV_HOME)s/a %(ENV_A)s`)
   expect(services.a.command).toBe('/root/a 1')

@@ -27,7 +27,7 @@ async function serve(options: LedgerOptions) {
   }
 }
 
-test('the id of an unsafe request is recorded each time it runs, but not for GETs and requests without an id', async () => {
+test("an unsafe request's id is recorded each time it runs, while GETs and requests without an id are not recorded", async () => {
   await using app = await serve({})
   for (const path of ['/a?id=p1', '/?id=p1', '/']) await fetch(app.url + path, { method: 'POST' })
   await fetch(app.url, { method: 'PUT', headers: { 'x-ledger-id': 'p2' } })
@@ -35,7 +35,7 @@ test('the id of an unsafe request is recorded each time it runs, but not for GET
   expect(await (await fetch(`${app.url}/.muster/ledger`)).text()).toBe('p1\np1\np2\n')
 })
 
-test('requests with invalid URLs are answered and recorded, also without a framework', async () => {
+test('requests with invalid URLs get a response and are recorded, even without a framework', async () => {
   const ledger = openLedger()
   const server = createServer((request, response) =>
     ledger.middleware(request, response, () => response.end('done')),
@@ -64,7 +64,7 @@ test('requests with invalid URLs are answered and recorded, also without a frame
   ledger.close()
 })
 
-test('ids are in the file before the response, a restarted server appends to it, and invalid ids are ignored', async () => {
+test('ids are written to the file before the response, a restarted server appends to it, and invalid ids are ignored', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'ledger-'))
   const file = join(directory, 'executed')
   for (const round of [1, 2]) {

@@ -18,13 +18,13 @@ async function search(script: string): Promise<string[]> {
   return (await dataOfLayer(layer, undefined)).map(({ kind, path }) => `${kind} ${path}`)
 }
 
-test('a SQLite database is data under any name (V18)', async () => {
+test('a SQLite database counts as data whatever its name is (V18)', async () => {
   const script = `mkdir files/cache; cd files; echo x >orders.log
     printf 'SQLite format 3\\0' | tee cache/app.db >app.cache`
   expect(await search(script)).toEqual(['file app.cache', 'folder cache'])
 })
 
-test('a file that the release has behind one of its own symlinks is not data', async () => {
+test('a file that the release already contains behind one of its own symlinks does not count as data', async () => {
   const script = `mkdir -p lower/out files/dist; ln -s ./out/../out lower/dist; echo x >lower/out/a
     cp -p lower/out/a files/dist/a`
   expect(await search(script)).toEqual([])

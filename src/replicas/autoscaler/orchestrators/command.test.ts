@@ -32,12 +32,12 @@ async function hang(signal?: AbortSignal) {
   return { ended, isOver: () => child !== undefined && !isAlive(child) }
 }
 
-test('the command gets the number and the pool as variables', async () => {
+test('the command gets the replica count and the pool as environment variables', async () => {
   await call(`echo '--scale' "$SCALE_POOL=$SCALE_REPLICAS" >out`)
   expect(textOf('out')).toBe('--scale web=3\n')
 })
 
-test('no other user can open the lock, and so block all calls', async () => {
+test('other users cannot open the lock file, so they cannot block the command', async () => {
   await call('true')
   expect(statSync(lock()).mode & 0o777).toBe(0o600)
 })
@@ -55,7 +55,7 @@ test('a command that hangs is killed with its children', async () => {
   await until(isOver)
 })
 
-test('a call waits for that of an earlier agent, and kills it when its own time is up', async () => {
+test('a command waits for one that a previous agent started, and kills that one on reaching its own timeout', async () => {
   const earlier = await hang(AbortSignal.timeout(60_000))
   const next = call('echo ran >out').catch(String)
   await until(() => lockHolders(lock()).length === 2)

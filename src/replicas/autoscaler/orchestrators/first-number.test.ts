@@ -12,14 +12,14 @@ function start(saved: number | undefined, serversAt: (second: number) => number,
   return [second, first.number]
 }
 
-test('a new balancer waits for servers that find it long after the first one', () => {
+test('a new load balancer waits for servers that appear long after the first one', () => {
   expect(start(undefined, second => (second < 30 ? 1 : 8))).toEqual([35, 8])
 })
 
-test('a balancer that has run before goes on with its last number, also if it finds no server', () => {
+test('a restarted load balancer continues with its last replica count, even if it finds no servers', () => {
   expect(start(8, () => 0)).toEqual([3, 8])
 })
 
-test('a pool that gets its scale later is counted as soon as no more servers come', () => {
+test('a pool that gets a scale setting later is counted as soon as no more servers appear', () => {
   expect(start(undefined, second => Math.min(8, 2 * second), -60_000)).toEqual([7, 8])
 })

@@ -43,14 +43,14 @@ function site(names: string[], callSeconds = 0) {
   return state
 }
 
-test('the orchestrator is called once for each number, and never for a surplus', () => {
+test('the orchestrator is called once for each replica count, and not again because of surplus servers', () => {
   const pool = site(['a'])
   expect(pool.run(1_000)).toEqual(['a 1s 2'])
   Object.assign(pool, { desired: 1 })
   expect(pool.run(1_000)).toEqual(['a 1000s 1'])
 })
 
-test('slow machines get growing pauses, and an alert after five minutes', () => {
+test('if servers are slow to appear, calls are repeated at growing intervals, with an alert after five minutes', () => {
   const pool = site(['a'])
   pool.desired = 5
   expect(pool.run(290)).toEqual(['a 1s 5', 'a 31s 5', 'a 91s 5', 'a 211s 5'])
@@ -59,7 +59,7 @@ test('slow machines get growing pauses, and an alert after five minutes', () => 
   expect(pool.alert('a')).toMatchObject({ code: 'scale-servers-missing', servers: 2, replicas: 5 })
 })
 
-test('a loss is answered after a second, but servers that die again and again get growing pauses', () => {
+test('losing servers triggers a call after one second, but repeated losses are handled with growing delays', () => {
   const pool = site(['a'])
   const loseAndReturn = () => {
     pool.servers = 0
@@ -74,21 +74,21 @@ test('a loss is answered after a second, but servers that die again and again ge
   expect(loseAndReturn()).toHaveLength(1)
 })
 
-test('one of two balancers calls, and the other takes over when it dies', () => {
+test('only one of two load balancers calls the orchestrator, and the other takes over when it dies', () => {
   const pool = site(['b', 'a'])
   expect(pool.run(100)).toEqual(['a 1s 2'])
   pool.balancers.delete('a')
   expect(pool.run(100)).toEqual(['b 101s 2'])
 })
 
-test('a balancer that comes waits for the call that is running', () => {
+test('a load balancer that joins waits for the running call to finish', () => {
   const pool = site(['b'], 20)
   pool.run(5)
   pool.balancers.set('a', new PoolCalls('web', 'a'))
   expect(pool.run(100)).toEqual(['a 23s 2'])
 })
 
-test('after two failed calls another balancer takes over, and keeps the work while its command works', () => {
+test('after two failed calls another load balancer takes over, and stays in charge as long as its command works', () => {
   const pool = site(['a', 'b'], 3)
   pool.broken = ['a']
   expect(pool.run(1_000).map(call => call[0])).toEqual(['a', 'a', 'b'])
@@ -97,7 +97,7 @@ test('after two failed calls another balancer takes over, and keeps the work whi
   expect(pool.alert('a')).toBeUndefined()
 })
 
-test('if all commands fail, the balancers take turns with growing pauses, until one works', () => {
+test('if all commands fail, the load balancers take turns with growing delays until one succeeds', () => {
   const pool = site(['a', 'b'], 3)
   pool.broken = ['a', 'b']
   expect(pool.run(3_600).length).toBeLessThan(40)

@@ -25,7 +25,7 @@ function orchestratorWith(first: Partial<WorkloadState> = {}) {
 test.each([
   [{ autoscaler: 'an autoscaler' }, 'scale-orchestrator-taken'],
   [{ deployment: 'a rolling update' }, 'scale-orchestrator-waits'],
-])('no number is set against %o', async (state, code) => {
+])('the replica count is left alone while the workload has %o', async (state, code) => {
   const { world, orchestrator } = orchestratorWith(state)
   await orchestrator.scaleTo(5, signal)
   expect([world.state.replicas, orchestrator.alert(5)?.code]).toEqual([2, code])
@@ -35,7 +35,7 @@ test.each([
   [10_000, 2],
   [600_000, 5],
 ])(
-  'a tool that puts its own number back after %d ms leaves %d replicas after the fourth call',
+  'if another tool resets the count after %d ms, there are %d replicas after the fourth call',
   async (afterMs, replicas) => {
     const { world, orchestrator } = orchestratorWith()
     for (let call = 0; call < 4; call++) {
@@ -50,7 +50,7 @@ test.each([
   },
 )
 
-test('changes by hand between calls that hold are no fight', async () => {
+test('manual changes between calls that take effect are not treated as a conflict with another tool', async () => {
   const { world, orchestrator } = orchestratorWith()
   for (let round = 0; round < 4; round++) {
     await orchestrator.scaleTo(5, signal)

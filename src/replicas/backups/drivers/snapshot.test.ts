@@ -60,7 +60,7 @@ describe('awkward files', () => {
     ['a snapshot', throughRestic],
     ['a live export', throughArchive],
   ] as const)(
-    'come back from %s byte for byte, with their owners and holes (V25)',
+    'are restored from %s byte for byte, keeping their owners and sparse regions (V25)',
     async ([, copy]) => {
       const root = folderWith({})
       const sh = shellIn(root)

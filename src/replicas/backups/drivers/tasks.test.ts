@@ -88,7 +88,7 @@ async function readAlerts(stateDir: string): Promise<string[]> {
   return backups.alerts().map(({ code }) => code)
 }
 
-test('an unchanged volume keeps its snapshot, an old one frees its room, and a lost catalog loses none', async () => {
+test('an unchanged volume reuses its snapshot, forgetting a snapshot frees space, and a lost catalog loses no snapshot', async () => {
   const { stateDir, repository, sh, runTask, restore } = await host()
   const { catalog, paths } = repository
   sh('head -c 3M /dev/urandom >data/large')
@@ -106,14 +106,14 @@ test('an unchanged volume keeps its snapshot, an old one frees its room, and a l
   ])
 })
 
-test("a backup works whatever root's .bashrc does", async () => {
+test("a backup works regardless of what root's .bashrc does", async () => {
   vi.stubEnv('HOME', folderWith({ '.bashrc': 'exit 1' }))
   onTestFinished(() => void vi.unstubAllEnvs())
   const { runTask } = await host()
   expect(await runTask()).toBeUndefined()
 })
 
-test('the check finds a damaged file', async () => {
+test('the repository check finds a damaged file', async () => {
   const { sh, runTask } = await host()
   expect([await runTask(), await runTask('check'), await runTask('check')]).toEqual([
     undefined,
@@ -125,7 +125,7 @@ test('the check finds a damaged file', async () => {
 })
 
 test.for(['journal_mode=WAL', 'journal_mode=DELETE', 'locking_mode=EXCLUSIVE'])(
-  'a busy database with %s is whole in its snapshot',
+  'a busy SQLite database with %s is intact in its snapshot',
   async mode => {
     const { cwd, sh, runTask, restore } = await host()
     sh(
@@ -161,7 +161,7 @@ test('a lost volume is not backed up (V15)', async () => {
   expect(repository.catalog.snapshots).toHaveLength(1)
 })
 
-test('a snapshot from a clock that was a year ahead raises an alert, and later ones beat it (V20)', async () => {
+test('a snapshot taken while the clock was a year ahead raises an alert, and later snapshots still count as newer (V20)', async () => {
   const { stateDir, repository, skew, sh, runTask, restore } = await host()
   skew.ms = 365 * DAY_MS
   await runTask()
@@ -211,7 +211,7 @@ test('a lock in the bucket is removed once its owner has died (V26)', async () =
   expect(namesIn(`${cwd}/bucket/locks`)).toEqual([])
 })
 
-test("idle connections of strangers can't keep a host from pulling a snapshot (S61)", async () => {
+test('idle connections from other processes cannot keep a host from pulling a snapshot (S61)', async () => {
   const source = await host()
   const target = await host()
   await source.runTask()
@@ -238,7 +238,7 @@ test("idle connections of strangers can't keep a host from pulling a snapshot (S
   ])
 })
 
-test('an endless line of a hacked program does not end this process', async () => {
+test('an endless line of output from a compromised program does not crash the calling process', async () => {
   await expect(run(['sh', '-c', 'head -c 600M /dev/zero >&2; exit 1'])).rejects.toThrow('sh failed')
 })
 

@@ -10,6 +10,6 @@ const LOG = `[NOTICE]   (37) : Loading success.
 [WARNING]  (39) : Server web/slot4 is going DOWN for maintenance. 0 active and 1 backup servers left. Running on backup. 0 sessions active, 0 requeued, 0 remaining in queue.
 `
 
-test("HAProxy's log tells how many servers were left after a failed check, a drain and a removal", () => {
+test("HAProxy's log shows how many servers were left after a failed health check, a drain and a removal", () => {
   expect(changesIn(LOG).map(change => change.servers)).toEqual([12, 11, 0])
 })

@@ -56,7 +56,7 @@ test('an existing keyring file keeps its permissions despite the umask, and a sy
   expect(readdirSync(base).sort()).toEqual(['keys.json', 'keys.json.last-good', 'real.json'])
 })
 
-test('a damaged keyring file is moved aside, and the logged reason has no part of a key', async () => {
+test('a damaged keyring file is moved aside, and the logged reason reveals no part of a key', async () => {
   const path = join(directory(), 'keys.json')
   const cluster = new Keyring([raw(TWO)])
   const said: string[] = []
@@ -95,7 +95,7 @@ test('a directory, a device or a huge file at the path of the keyring is neither
   expect([statSync(path).size, existsSync(lastGoodKeyringPath(path))]).toEqual([2 ** 40, false])
 })
 
-test('if the keyring file cannot be written, the response to the key query says so with the wording of Serf', async () => {
+test('if the keyring file cannot be written, the response to the key query reports the failure', async () => {
   const path = '/proc/nobody/keys.json'
   const payload = encodeSerfMessage({ type: 'keyRequest', key: raw(TWO) })
   const query = { name: '_serf_install-key', payload } as QueryMessage

@@ -63,7 +63,7 @@ test('a list of keys says how many nodes have each key', async () => {
   expect((await client.keys('list')).keys).toEqual({ 'AA==': 300 })
 })
 
-test('a stream gives events until it is aborted, and the connection stays open', async () => {
+test('a stream delivers events until it is aborted, and the connection stays open', async () => {
   const client = await connectTo((command, seq, send) => {
     send(header(seq))
     if (command === 'stream') send(header(seq), { Name: 'one' }, header(seq), { Name: 'two' })
@@ -92,7 +92,7 @@ test('a query ends at a record without a sender, and records after it are ignore
   await client.leave()
 })
 
-test('when the agent closes the connection, open calls and streams fail', async () => {
+test('when the agent closes the connection, pending calls and open streams fail', async () => {
   const client = await connectTo((command, seq, send, socket) => {
     if (command === 'stream') send(header(seq))
     else socket.destroy()
@@ -104,7 +104,7 @@ test('when the agent closes the connection, open calls and streams fail', async 
   await events.stop()
 })
 
-test('a response with an unexpected form throws RpcProtocolError', async () => {
+test('a response with an unexpected shape throws RpcProtocolError', async () => {
   const client = await connectTo((_command, seq, send) => send(header(seq), { Members: 7 }))
   await expect(client.members()).rejects.toMatchObject({ code: 'RPC_PROTOCOL' })
 })

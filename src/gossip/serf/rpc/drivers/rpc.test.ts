@@ -201,7 +201,7 @@ realTest(
   },
 )
 
-test('our client works with our agent: members, tags, joins, streams and queries', async () => {
+test("Muster's RPC client works with Muster's agent: members, tags, joins, streams and queries", async () => {
   const { agent, address } = await served()
   using client = await connectRpc(address, { timeoutMs: 5000 })
   expect((await client.members({ status: 'alive' })).map(({ name }) => name)).toEqual(['web-1'])
@@ -240,7 +240,7 @@ test('our client works with our agent: members, tags, joins, streams and queries
   expect(agent.listeners.size).toBe(0)
 })
 
-test('connecting throws a typed error if no agent answers, or if another program answers', async () => {
+test('connecting throws a typed error if no agent responds, or if another program responds', async () => {
   await expect(connectRpc(loopback(1), { timeoutMs: 5000 })).rejects.toMatchObject({
     code: 'RPC_UNREACHABLE',
   })
@@ -255,7 +255,7 @@ test('connecting throws a typed error if no agent answers, or if another program
   })
 })
 
-test('invalid bytes close only the connection of the client that has sent them', async () => {
+test('invalid bytes close only the connection of the client that sent them', async () => {
   const { address } = await served()
   using client = await connectRpc(address, { timeoutMs: 5000 })
   const garbage = [Buffer.from('GET / HTTP/1.1\r\n\r\n'), Uint8Array.of(0xdd, 255, 255, 255, 255)]

@@ -57,7 +57,7 @@ function reader(socket: Socket) {
   }
 }
 
-test('a monitor that does not read loses lines after a megabyte, and receives new lines when it reads again', async () => {
+test('a monitor that stops reading loses lines after a megabyte, and receives new lines once it reads again', async () => {
   let say: ((line: string) => void) | undefined
   let listening: () => void = () => {}
   const listens = new Promise<void>(resolve => (listening = resolve))
@@ -115,7 +115,7 @@ test('a client that sends nothing for ten seconds is disconnected, and one that 
   expect((await next()).get('Ok')).toBe(false)
 })
 
-test('an agent without a log answers a monitor, and the connection stays open', async () => {
+test('an agent without a log accepts a monitor request, and the connection stays open', async () => {
   const { dial } = await served()
   const socket = await dial()
   const next = reader(socket)

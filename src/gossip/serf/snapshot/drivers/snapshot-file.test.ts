@@ -63,7 +63,7 @@ test('lines are written half a second later, and when the file is closed', async
   expect([text(), logged]).toEqual(['clock: 1\nclock: 2\n', []])
 })
 
-test('the incomplete last line that a crash left is removed', async () => {
+test('an incomplete last line left by a crash is removed', async () => {
   const path = join(directory(), 's')
   writeFileSync(path, `${ALIVE}clock: 123\nclock: 12`)
   const { file, snapshot, text } = await opened(path)
@@ -129,7 +129,7 @@ test('a directory, a device or a pipe at the path of the snapshot is logged and 
   }
 })
 
-test('a directory that cannot be written is logged every half minute, and memory does not grow', async () => {
+test('an unwritable directory is logged only every half minute', async () => {
   const { file, snapshot, clock, logged } = await opened('/proc/nobody/writes/here/s')
   expect(logged).toMatchObject([{ level: 'warn' }])
   for (let ltime = 1; ltime <= 200; ltime++) {
@@ -158,7 +158,7 @@ test('a snapshot that appears while the agent runs (a disk mounted late) is move
   expect(logged.map(({ level }) => level)).toEqual(['warn', 'warn', 'info'])
 })
 
-test('a full disk is logged once, and when there is room again the file gets the complete state', {
+test('a full disk is logged once, and the complete state is written when there is room again', {
   tags: 'system',
 }, async () => {
   const disk = directory()
@@ -188,7 +188,7 @@ test('a full disk is logged once, and when there is room again the file gets the
   expect([again.replay(text()), again.nodes.size, again.clocks.clock]).toEqual([0, 301, 10])
 })
 
-test('closing the snapshot tries a disk that was full once more without a pause', {
+test('closing the snapshot file immediately retries a write that failed because the disk was full', {
   tags: 'system',
 }, async () => {
   const disk = directory()
@@ -204,7 +204,7 @@ test('closing the snapshot tries a disk that was full once more without a pause'
   expect(text()).toContain('leave\n')
 })
 
-test('a large snapshot is compacted, and its permissions and a symbolic link to it stay', async () => {
+test('a large snapshot file is compacted, and keeps its permissions and the symbolic link to it', async () => {
   const base = directory()
   const [real, path] = [join(base, 'real'), join(base, 's')]
   writeFileSync(real, `${ALIVE}${'event-clock: 5\n'.repeat(9000)}`)

@@ -42,7 +42,7 @@ function messagesIn(path: string): string[] {
   return lines.map(line => (JSON.parse(line) as { message: string }).message)
 }
 
-test('a request becomes one line with the fields of ECS, in a new directory that others cannot read', async () => {
+test('a request is written as one line with ECS fields, in a new directory that other users cannot read', async () => {
   const { path, sink } = openSink({ name: 'var/log/all.json' })
   const request = {
     id: 'r1',
@@ -70,7 +70,7 @@ test('a request becomes one line with the fields of ECS, in a new directory that
   expect([path, join(path, '..')].map(made => statSync(made).mode & 0o027)).toEqual([0, 0])
 })
 
-test('a full file is renamed, so a shipper that has it open reads on, and only two files stay', async () => {
+test('a full file is renamed so that a shipper that has it open can keep reading, and only two files are kept', async () => {
   const { directory, path, write } = openSink({ max_bytes: 1_000 })
   const [a, b, c] = ['a'.repeat(500), 'b'.repeat(500), 'c'.repeat(2_000)]
   await write(a)
@@ -82,7 +82,7 @@ test('a full file is renamed, so a shipper that has it open reads on, and only t
   expect(statSync(`${path}.old`).ino).toBe(ino)
 })
 
-test('logrotate can move the file without a signal to the agent', async () => {
+test('logrotate can move the file without signaling the agent', async () => {
   const { path, write } = openSink()
   await write('before')
   renameSync(path, `${path}.1`)
@@ -90,7 +90,7 @@ test('logrotate can move the file without a signal to the agent', async () => {
   expect([messagesIn(`${path}.1`), messagesIn(path)]).toEqual([['before'], ['\0after\n\tat main']])
 })
 
-test('the half line of a killed agent is removed, wherever it ends', async () => {
+test('a partial line left by a killed agent is removed, wherever it was cut off', async () => {
   const { path, write } = openSink()
   await write('first')
   const line = readFileSync(path, 'utf8')
@@ -101,7 +101,7 @@ test('the half line of a killed agent is removed, wherever it ends', async () =>
   }
 })
 
-test('text of another program stays in the file', async () => {
+test('text that another program wrote stays in the file', async () => {
   const { path, write } = openSink()
   writeFileSync(path, 'not ours')
   await write('ours')
@@ -112,16 +112,19 @@ test.each([
   ['symbolic link', symlinkSync],
   ['hard link', linkSync],
   ['not a regular file', (_: string, path: string) => execFileSync('mkfifo', [path])],
-])('nothing is written through what another user has planted: %s', async (problem, plant) => {
-  const { directory, path, write } = openSink()
-  const victim = join(directory, 'passwd')
-  writeFileSync(victim, 'root\n')
-  plant(victim, path)
-  await expect(write('x')).rejects.toThrow(problem)
-  expect(readFileSync(victim, 'utf8')).toBe('root\n')
-})
+])(
+  'nothing is written to a path at which another user planted something: %s',
+  async (problem, plant) => {
+    const { directory, path, write } = openSink()
+    const victim = join(directory, 'passwd')
+    writeFileSync(victim, 'root\n')
+    plant(victim, path)
+    await expect(write('x')).rejects.toThrow(problem)
+    expect(readFileSync(victim, 'utf8')).toBe('root\n')
+  },
+)
 
-test('a full disk leaves no part of a page, and later each line is there once', {
+test('a full disk leaves no partial batch in the file, and after a retry each line appears once', {
   tags: 'system',
 }, async () => {
   const { directory, path, write } = openSink()

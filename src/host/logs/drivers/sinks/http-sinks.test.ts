@@ -92,7 +92,7 @@ test.each([
   ['logs-*', false],
   ['m*x*', false],
   ['muster-2026.12.27*7', false],
-])('the pattern %s of a template matches the index of a day: %s', (pattern, matches) => {
+])('whether the template pattern %s matches a daily index: %s', (pattern, matches) => {
   expect(matchesIndex(pattern, 'muster-2026.12.27')).toBe(matches)
 })
 
@@ -107,7 +107,7 @@ test.each<[object, string]>([
   expect(ship.safeParse(settings).error?.message).toContain(words)
 })
 
-test('a user without the right to see templates ships lines, behind a prefix and with a renewed API key', async () => {
+test('a user who may not read templates can still ship lines, with a path prefix and a rotated API key', async () => {
   const { url, requests } = await serve(asked => (asked.path === '/es/_bulk' ? stored(asked) : [403]))
   const api_key_file = secretFile('id:key\n')
   const sink = sinkOf({ elasticsearch: { url: `${url}/es/`, api_key_file } })
@@ -128,14 +128,14 @@ test.each<Response>([
   [200, { items: [{ create: { status: 201 } }, { create: { status: 403 } }] }],
   [400, { error: { reason: 'no' } }],
   [302],
-])('Elasticsearch has not confirmed two lines with %i %j', async (...response: Response) => {
+])('writing two lines fails if Elasticsearch responds with %i %j', async (...response: Response) => {
   const { url } = await serve(({ path }) => (path === '/_bulk' ? response : [200, {}]))
   await expect(sinkOf({ elasticsearch: url }).write(numberedRecords(2), signal)).rejects.toThrow(
     /answered|return/,
   )
 })
 
-test('after 413 the lines go in smaller requests, and only a line that is too large by itself is rejected', async () => {
+test('after a 413, lines are sent in smaller requests, and only a line that is too large by itself is rejected', async () => {
   const { url, requests } = await serve(asked => (asked.body.length > 3_000 ? [413] : stored(asked)))
   const records = numberedRecords(40)
   const page = records.map(record =>
@@ -149,7 +149,7 @@ test('after 413 the lines go in smaller requests, and only a line that is too la
 })
 
 test.each(['/otlp', '/otlp/', '/otlp/v1/logs'])(
-  'Loki at %s gets its tenant, and a token in a header of choice',
+  'Loki at %s gets its tenant header, and a token in a custom header',
   async path => {
     const { url, requests } = await serve(() => [204])
     const login = { token_file: secretFile('s3\n'), token_header: 'Api-Key' }
@@ -174,7 +174,7 @@ test.each<Response>([
   [500],
   [503],
 ])(
-  'the lines are kept if a receiver of OTLP answers each request with %i %j',
+  'the lines are kept for a retry if an OTLP receiver responds to every request with %i %j',
   async (...response: Response) => {
     const { url } = await serve(() => response)
     await expect(sinkOf({ otlp: url }).write(numberedRecords(3), signal)).rejects.toThrow(
@@ -188,7 +188,7 @@ test.each<[Response, Response, number]>([
   [[400, { message: 'too old' }], TAKEN, 3],
   [[400, 'too old'], [422], 3],
 ])(
-  'lines that a receiver refuses with %j are counted, with its words',
+  "lines that a receiver rejects with %j are counted, and the receiver's reason is reported",
   async (response, toEmpty, count) => {
     const { url } = await serve(asked => (linesIn(asked).length > 0 ? response : toEmpty))
     const rejected = await sinkOf({ otlp: url }).write(numberedRecords(3), signal)
@@ -200,7 +200,7 @@ test.each([
   { 'retry-after': '30' },
   { 'retry-after': 'Mon, 01 Jan 2001 00:00:30 GMT', date: 'Mon, 01 Jan 2001 00:00:00 GMT' },
 ])(
-  'a receiver that answers %j in the middle of a page gets its pause, and then the rest',
+  'if a receiver responds with %j in the middle of a batch, the sink waits and then sends the rest',
   async headers => {
     let nowMs = 0
     const { url, requests } = await serve(
@@ -220,7 +220,7 @@ test.each([
 test.each([
   [403, 'cluster_block_exception'],
   [400, 'index_closed_exception'],
-])("lines for an old index that answers %i %s go into today's index", async (status, type) => {
+])("lines for an old index that responds with %i %s go to today's index", async (status, type) => {
   const open = new Set<string>()
   const indexesIn = ({ body }: Asked) => body.match(/(?<="_index":")[^"]+/g) ?? []
   const { url, requests } = await serve(asked => {

@@ -35,7 +35,7 @@ async function listen(server: Server): Promise<string> {
 }
 
 test.each(['relp', 'tcp'] as const)(
-  'rsyslog gets fields, stack traces, NUL bytes and long lines whole, by %s',
+  'rsyslog receives fields, stack traces, NUL bytes and long lines intact over %s',
   async scheme => {
     await using rsyslog = await new Rsyslog().start()
     const request = {
@@ -83,7 +83,7 @@ test.each(['relp', 'tcp'] as const)(
   },
 )
 
-test('by RELP, a page fails while rsyslog is frozen or away, and arrives when it is back', async () => {
+test('over RELP, a batch fails while rsyslog is frozen or down, and is delivered once rsyslog is back', async () => {
   await using rsyslog = await new Rsyslog().start()
   const sink = openSink({ url: rsyslog.url('relp') })
   await sink.write([logRecord('first')], signal)
@@ -122,7 +122,7 @@ test('RELP works over TLS, and a server with an unknown certificate gets nothing
  */
 const longTimeouts: Clock = { ...systemClock, after: (_, run) => systemClock.after(60_000, run) }
 
-test('by TLS, a page fails if the server refuses the client after the handshake', async () => {
+test('over TLS, a batch fails if the server refuses the client after the handshake', async () => {
   await using tier = Tier.ofAgents()
   const files = await makeCertificate(tier, ['127.0.0.1'])
   const [ca, cert, key] = [files.ca_file, files.cert_file, files.key_file].map(path =>
@@ -148,7 +148,7 @@ test('by TLS, a page fails if the server refuses the client after the handshake'
   )
 })
 
-test('by TCP, a page fails if a proxy accepts the connection and closes it', async () => {
+test('over TCP, a batch fails if a proxy accepts the connection and then closes it', async () => {
   const address = await listen(createServer(socket => socket.once('data', () => socket.destroy())))
   const written = openSink({ url: `tcp://${address}` }, longTimeouts).write([logRecord('x')], signal)
   await expect(written).rejects.toThrow('closed the connection')

@@ -124,7 +124,7 @@ function beginOf(path: string): number {
   return reader.begin
 }
 
-test('a log keeps the lines that a sink lacks, also for the next agent, and shrinks when the sink has them', async () => {
+test('a log keeps unshipped lines across an agent restart, and shrinks once the sink has them', async () => {
   const host = await openHost()
   const lines = numbered(0, 6_000)
   await host.startAgent()
@@ -136,7 +136,7 @@ test('a log keeps the lines that a sink lacks, also for the next agent, and shri
   await until(() => statSync(host.pathOf('web')).blocks * 512 <= LOG_BYTES_MAX)
 })
 
-test('with a buffer that is too small, the sink and the status get the exact size of the gap', async () => {
+test('if the buffer is too small, the exact size of the gap is reported to the sink and in the status', async () => {
   const host = await openHost()
   const shipper = await host.startAgent(200_000)
   host.write('web', outputOf(numbered(0, 6_000)))
@@ -152,7 +152,7 @@ test('with a buffer that is too small, the sink and the status get the exact siz
   expect(lines[0]?.text).toMatch(/^\(muster: \d+ bytes of this log were deleted/)
 })
 
-test('a log that was emptied and has grown beyond its old end is shipped whole, with new ids', async () => {
+test('a log that was emptied and then grew beyond its old size is shipped in full, with new IDs', async () => {
   const host = await openHost()
   await host.startAgent()
   host.write('web', outputOf(numbered(0, 100)))
@@ -167,7 +167,7 @@ test('a log that was emptied and has grown beyond its old end is shipped whole, 
   expect(new Set(records.map(({ event }) => event.id)).size).toBe(251)
 })
 
-test('after a power failure has cut a log, new lines do not get the ids of the lost ones', async () => {
+test('after a power failure truncated a log, new lines do not reuse the IDs of the lost lines', async () => {
   const host = await openHost()
   await host.startAgent()
   host.write('web', 'one\n')
@@ -182,7 +182,7 @@ test('after a power failure has cut a log, new lines do not get the ids of the l
   expect(new Set(host.shipped().map(({ event }) => event.id)).size).toBe(host.shipped().length)
 })
 
-test('the log of a former service stays until it is shipped, or the sink is told its size', async () => {
+test("a removed service's log is kept until it is shipped, or else the sink is told how many bytes were lost", async () => {
   const host = await openHost()
   const { keptLines } = await host.startAgent(15_000)
   host.write('older', outputOf(numbered(0, 100)))
@@ -197,7 +197,7 @@ test('the log of a former service stays until it is shipped, or the sink is told
   expect(['old', 'older'].filter(log => existsSync(host.pathOf(log)))).toEqual([])
 })
 
-test('lines of 1 MB, with NUL bytes or without UTF-8 hide no other line', async () => {
+test("lines that are 1 MB long, contain NUL bytes or aren't valid UTF-8 don't hide any other line", async () => {
   const host = await openHost()
   await host.startAgent()
   const zeros = '\0'.repeat(1_000_000)
@@ -212,7 +212,7 @@ test('lines of 1 MB, with NUL bytes or without UTF-8 hide no other line', async 
   expect(others).toEqual(['first', '\0\0second', '\ufffdA', 'between', 'last'])
 })
 
-test('a stack trace that comes in parts is one record, and the next agent makes the same records', async () => {
+test('a stack trace that is written in parts becomes one record, and a restarted agent produces the same records', async () => {
   const host = await openHost()
   let wallMs = 10_000
   const source = host.source(() => wallMs)
@@ -233,7 +233,7 @@ test('a stack trace that comes in parts is one record, and the next agent makes 
   expect((await host.source().read('')).lines).toEqual(lines)
 })
 
-test('a log with a large backlog delays no other log, and no page ends inside a stack trace', async () => {
+test('a log with a large backlog delays no other log, and no batch ends in the middle of a stack trace', async () => {
   const host = await openHost()
   const trace = `Error\n${'    at open (cart.js:1:2)\n'.repeat(200)}`
   host.write('busy', trace.repeat(200), 1_000)
@@ -249,7 +249,7 @@ test('a log with a large backlog delays no other log, and no page ends inside a 
   expect(texts).toEqual(Array.from({ length: 200 }, () => trace.trimEnd()))
 })
 
-test('the history is shipped once, and gets other ids when its directory was deleted', async () => {
+test('the event log is shipped once, and its events get new IDs if its directory was deleted', async () => {
   const host = await openHost()
   host.eventLog.append({ kind: 'command', actor: 'ann', command: 'apply', outcome: 'applied' })
   await host.eventLog.flush()
@@ -272,7 +272,7 @@ test('a service cannot fake a gap by writing NUL bytes between its lines, or aft
   expect(shipper.status()).toMatchObject([{ lostBytes: 0, behindBytes: 0 }])
 })
 
-test('lines that a full disk has turned into a hole are a gap, although their times are still there', async () => {
+test('lines that a full disk turned into a hole are reported as a gap, even though their timestamps remain', async () => {
   const host = await openHost()
   host.write('web', outputOf(numbered(0, 200)), 1_000)
   writeFileSync(host.pathOf('web'), Buffer.alloc(8_192), { flag: 'r+' })
@@ -280,7 +280,7 @@ test('lines that a full disk has turned into a hole are a gap, although their ti
   expect(lines.flatMap(({ lostBytes }) => lostBytes ?? [])).toEqual([8_192])
 })
 
-test('a sink that lacks only the history is behind, until it has confirmed the last page', async () => {
+test('a sink that is only missing events from the event log counts as behind until it confirms the last batch', async () => {
   const host = await openHost()
   for (let count = 0; count < 1_500; count++)
     host.eventLog.append({ kind: 'command', actor: 'ann', command: 'apply', outcome: 'applied' })
@@ -296,7 +296,7 @@ test('a sink that lacks only the history is behind, until it has confirmed the l
   }
 })
 
-test('the copy of the access log has each new request once, although logrotate moves the file and the agent restarts', async () => {
+test('the copy of the access log has each new request once, even if logrotate moves the file and the agent restarts', async () => {
   const host = await openHost()
   const path = join(host.directory, 'site.log')
   const sinks = { ship: ship.parse({}), accessLog: { path } }
@@ -319,7 +319,7 @@ test('the copy of the access log has each new request once, although logrotate m
   expect(readFileSync(path, 'utf8')).toMatch(/^[\d-]{10}T[\d:.]{12}Z request 2\n$/)
 })
 
-test('no line is repeated because the position cannot be saved', async () => {
+test('no line is shipped twice even if the position cannot be saved', async () => {
   const host = await openHost()
   mkdirSync(join(host.directory, 'shipping/file.position.new'), { recursive: true })
   await host.startAgent()
@@ -328,7 +328,7 @@ test('no line is repeated because the position cannot be saved', async () => {
   expect(host.texts()).toEqual(['once'])
 })
 
-test('a replica has the same name in its logs and its records, also while a second instance replaces it', async () => {
+test('a replica has the same name in its logs and its records, even while a second instance is replacing it', async () => {
   const host = await openHost()
   for (const log of ['web', 'web.b', 'web.2', 'web.2.b']) host.write(log, `${log}\n`, 1_000)
   const { lines: records } = await host.source().read('')

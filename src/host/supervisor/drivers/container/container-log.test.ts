@@ -7,7 +7,7 @@ import { silentLog, systemClock } from '../../../../base/tools/index.ts'
 import { DockerClient } from '../../../../base/docker/index.ts'
 import { ContainerLog } from './container-log.ts'
 
-test('the output of a container is read to its end, also if the log cannot be written', async () => {
+test("a container's output is read to the end even if the log cannot be written", async () => {
   const directory = mkdtempSync(join(tmpdir(), 'container-log-'))
   const socket = join(directory, 'docker')
   const line = Buffer.from('2026-12-21T22:51:28.123456789Z up\n')

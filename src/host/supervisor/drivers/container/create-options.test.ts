@@ -11,21 +11,21 @@ const optionsFor = (settings: object) =>
     {},
   )
 
-test('the port of a service with a pool is published on the address of the host', () => {
+test("the port of a service with a pool is published on the host's address", () => {
   expect(optionsFor({ pool: 'web', port: 80, environment: ['A=b=c'], env: { B: 1 } })).toMatchObject({
     Env: ['PORT=80', 'A=b=c', 'B=1'],
     HostConfig: { PortBindings: { '80/tcp': [{ HostIp: '10.0.0.2', HostPort: '20000' }] } },
   })
 })
 
-test('register publishes the port of a service without a pool', () => {
+test('the register setting publishes the port of a service that has no pool', () => {
   expect(specFrom({ register: 'consul', port: 80 }).hasAutoPort).toBe(true)
   expect(optionsFor({ register: 'consul', port: 80 })).toMatchObject({
     HostConfig: { PortBindings: { '80/tcp': [{ HostIp: '10.0.0.2', HostPort: '20000' }] } },
   })
 })
 
-test('a published port of the host is the port of the service', () => {
+test("a host port that is published explicitly becomes the service's port", () => {
   const spec = specFrom({ pool: 'web', port: 80, ports: ['127.0.0.1:5353:53/udp', '8080:80'] })
   expect(spec).toMatchObject({ port: 8080, containerPort: 80, hasAutoPort: false })
   expect(
@@ -43,7 +43,7 @@ test('a published port of the host is the port of the service', () => {
   })
 })
 
-test('a port of the container can have several ports of the host', () => {
+test('one container port can be published on several host ports', () => {
   const ports = ['80:80/udp', '8080:80', '127.0.0.1:8081:80']
   const forPool = optionsFor({ pool: 'web', port: 80, ports })
   expect(forPool).toMatchObject(portsOf('127.0.0.1:8081', '10.0.0.2:8080'))
@@ -70,7 +70,7 @@ function portsOf(...all: string[]): object {
   return { HostConfig: { PortBindings: { '80/tcp': bindings } } }
 }
 
-test('a command line is split into words as a shell does, without a shell', () => {
+test("a command line is split into words by the shell's rules, without running a shell", () => {
   const command = `sh -c 'echo "$HOME"' it\\'s "a \\"b\\" c"d`
   expect(optionsFor({ command })).toMatchObject({
     Cmd: ['sh', '-c', 'echo "$HOME"', "it's", 'a "b" cd'],
@@ -81,7 +81,7 @@ test('a command line is split into words as a shell does, without a shell', () =
   expect(optionsFor({})).not.toHaveProperty('Cmd')
 })
 
-test('limits and the health check are written as the engine wants them', () => {
+test("resource limits and the health check are converted to Docker's format", () => {
   const healthcheck = { test: 'curl -f localhost', interval: '5s' }
   expect(optionsFor({ mem_limit: '1.5g', cpus: 0.5, healthcheck })).toMatchObject({
     HostConfig: { Memory: 1.5 * 2 ** 30, NanoCpus: 5e8 },
@@ -89,7 +89,7 @@ test('limits and the health check are written as the engine wants them', () => {
   })
 })
 
-test('replicas have names of their own, and are found by the common one', () => {
+test("each replica has its own name, and is also reachable under the service's name", () => {
   const settings = service.parse({
     image: 'shop',
     pool: 'web',
@@ -118,12 +118,12 @@ test.each([
   [{ command: 'x', public_ports: ['70000/udp'] }, 'public_ports'],
   [{ image: 'x y' }, 'image'],
   [{ command: 'x', port: 80, scale: { per_host: 2 } }, 'scale'],
-])('the settings %j have an error at %s', (settings, path) => {
+])('the settings %j are refused with an error at %s', (settings, path) => {
   const { error } = service.safeParse(settings)
   expect(error?.issues.map(issue => issue.path[0])).toContain(path)
 })
 
-test('a service with a health check can have a time limit for it without a port', () => {
+test('a service with a health check can set a readiness timeout without having a port', () => {
   const settings = { image: 'x', healthcheck: { test: 'true' }, ready: { timeout: '5m' } }
   expect(service.parse(settings).ready.timeout).toBe(300_000)
 })

@@ -21,7 +21,7 @@ test('a saved record can be read again', () => {
   expect(parseRecord(JSON.stringify(record))).toMatchObject(record)
 })
 
-test('a damaged record, or one of another version, is ignored', () => {
+test('a record that is damaged or has a different version is ignored', () => {
   const wrong = [
     { version: 2 },
     { pid: 1 },
@@ -35,7 +35,7 @@ test('a damaged record, or one of another version, is ignored', () => {
   fc.assert(fc.property(fc.json(), text => parseRecord(text) === undefined))
 })
 
-test('a record that cannot be written is written again when the disk has room', async () => {
+test('saving a record is retried after a failure, and succeeds once the disk has space', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'record-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
   const path = join(directory, 'web.json')

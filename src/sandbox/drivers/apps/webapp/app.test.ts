@@ -29,7 +29,7 @@ afterAll(async () => {
   rmSync(directory, { recursive: true })
 })
 
-test('GET / says who answered, and counts the views of a session', async () => {
+test('GET / says which server responded, and counts the views in a session', async () => {
   const first = await fetch(url)
   expect(first.headers.get('x-backend-ip')).toBe('10.0.0.7')
   expect(await first.json()).toMatchObject({
@@ -44,14 +44,14 @@ test('GET / says who answered, and counts the views of a session', async () => {
   expect(await second.json()).toMatchObject({ sessionViews: 2, id: 'abc' })
 })
 
-test('POST / leaves its id in the ledger every time it is executed, and refuses to run without one', async () => {
+test('POST / records its id in the ledger every time it runs, and refuses an invalid id', async () => {
   for (const path of ['/?id=p1', '/?id=p2', '/?id=p1'])
     expect((await fetch(url + path, { method: 'POST' })).status).toBe(200)
   expect((await fetch(`${url}/?id=${encodeURIComponent('a\nb')}`, { method: 'POST' })).status).toBe(400)
   expect(readFileSync(join(directory, 'ids'), 'utf8')).toBe('p1\np2\np1\n')
 })
 
-test('POST /delay makes later requests wait, can be taken back, and refuses nonsense', async () => {
+test('POST /delay slows down later requests, can be reset, and refuses invalid values', async () => {
   const setDelay = (ms: unknown) =>
     fetch(`${url}/delay`, {
       method: 'POST',
@@ -66,7 +66,7 @@ test('POST /delay makes later requests wait, can be taken back, and refuses nons
   for (const bad of [-1, 'soon', null, 1e12]) expect((await setDelay(bad)).status).toBe(400)
 })
 
-test('a WebSocket at /ws sends back what it is sent, and nowhere else is one', async () => {
+test('a WebSocket at /ws echoes its messages, and other paths refuse WebSockets', async () => {
   const opened = new WebSocket(`${url.replace('http', 'ws')}/ws`)
   let named: unknown
   opened.on('upgrade', response => {
@@ -84,7 +84,7 @@ test('a WebSocket at /ws sends back what it is sent, and nowhere else is one', a
   expect(failure.message).toMatch('404')
 })
 
-test('GET /.muster/ledger tells what was executed', async () => {
+test('GET /.muster/ledger lists the requests that were executed', async () => {
   await fetch(`${url}/?id=told`, { method: 'POST' })
   expect((await (await fetch(`${url}/.muster/ledger`)).text()).split('\n')).toContain('told')
 })
